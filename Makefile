@@ -79,7 +79,7 @@ test-drivers: ## Installs four database drivers, and tests their documented sett
 test-containers: ## Installs podman and Kubernetes, and tests the image with Compose and the Helm chart. This needs root.
 	@CARGO="$(CARGO)" scripts/test-containers $(ONLY)
 
-# To test another release: make upgrade-test OLD=COMMIT, or set PGFO_OLD_BINARY to its executable.
+# To start from a later commit: make upgrade-test OLD=COMMIT, or set PGFO_OLD_BINARY to its executable.
 upgrade-test: ## Replays the event logs of all releases, and tests a rolling upgrade from the last one. This takes several minutes.
 	@CARGO="$(CARGO)" scripts/upgrade-test $(OLD)
 

@@ -1,5 +1,6 @@
-//! Checks the project conventions that the compiler cannot check: import cycles, module headers, citations and wording.
+//! Checks the project conventions that the compiler cannot check: import cycles, module headers, citations, style and wording.
 
+use pgfo_core::{BASELINE_REVISION, CORE_REVISION};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -149,6 +150,81 @@ fn a_closed_pipe_ends_no_command() {
         }
     }
     assert!(found.is_empty(), "{}", found.join("\n"));
+}
+
+/// Returns the places of the lines in `src/` and `replay/src/` that match, without unit tests and comments.
+fn places(matches: impl Fn(&str) -> bool) -> Vec<String> {
+    let sources = files("src", ".rs").into_iter().chain(files("replay/src", ".rs"));
+    let mut found = Vec::new();
+    for path in sources.filter(|path| !path.ends_with("tests.rs")) {
+        let lines = code(&path).into_iter().filter(|(_, line)| matches(line.trim()));
+        found.extend(lines.map(|(at, _)| format!("{}:{at}", path.display())));
+    }
+    found
+}
+
+/// A form that is hard to read: what to write instead, the number of lines that still have it, and how to recognize such a line.
+type HardForm = (&'static str, usize, fn(&str) -> bool);
+
+const HARD_FORMS: [HardForm; 7] = [
+    ("an early return with its reason instead of `.filter(|_| condition)`", 552, |line| {
+        line.contains(".filter(|_|")
+    }),
+    ("`if` and `else` instead of a `match` on a Boolean", 216, |line| line.starts_with("true =>")),
+    ("an enum or a `Refusal` instead of a `String` as an error", 290, |line| {
+        line.split_once("Result<").is_some_and(|(_, types)| types.contains(", String>"))
+    }),
+    ("one statement each instead of an assignment to a tuple", 236, |line| {
+        let target = line.split_once(") =").filter(|(_, value)| !value.starts_with(['>', '=']));
+        target.is_some_and(|(target, _)| target.starts_with('(') && target.contains(", "))
+    }),
+    ("a noun instead of `it` in a nested closure", 202, |line| {
+        line.contains("|it|") && line.matches("(|").count() > 1
+    }),
+    ("a name with its subject instead of `Shared`, `State` or `Progress`", 33, |line| {
+        let words: Vec<&str> = line.split([' ', '<', '(']).collect();
+        words.windows(2).any(|pair| matches!(pair, ["struct" | "enum", "Shared" | "State" | "Progress"]))
+    }),
+    ("a statement of its own for a planted bug", 117, |line| {
+        line.contains("planted(") && (line.contains("&&") || line.contains("||"))
+    }),
+];
+
+/// Each number may only fall.
+#[test]
+fn forms_that_are_hard_to_read_do_not_spread() {
+    let mut wrong = Vec::new();
+    for (instead, limit, matches) in HARD_FORMS {
+        let count = places(matches).len();
+        if count > limit {
+            wrong.push(format!("{count} lines exceed the limit of {limit}: write {instead}"));
+        } else if count < limit {
+            wrong.push(format!("lower the limit from {limit} to {count} for {instead}"));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// A reader of the rules has to consider only this release and the last one.
+#[test]
+fn the_rules_have_no_history_before_the_last_release() {
+    let releases = include_str!("releases.txt").lines().filter(|line| !line.starts_with('#'));
+    let revisions = releases.map(|line| line.rsplit(' ').next().unwrap().parse::<u32>().unwrap());
+    // This revision may have been released already. Its rows then stay until a rule changes again.
+    let previous = revisions.filter(|revision| *revision < CORE_REVISION).max();
+    assert_eq!(Some(BASELINE_REVISION), previous, "raise the baseline, and delete the rows up to it");
+
+    let (_, table) = include_str!("../src/core/revision.rs").split_once("\nchanges! {").unwrap();
+    for row in table.lines().filter(|line| !line.contains("///") && line.contains(" = ")) {
+        assert!(
+            row.ends_with(&format!(" = {CORE_REVISION},")),
+            "delete this row and its old behavior: {row}"
+        );
+    }
+    for (call, limit) in [(".applies(", 30), (".predates(", 10)] {
+        let branches = places(|line| line.contains(call));
+        assert!(branches.len() <= limit, "more than {limit} branches on the revision: {branches:#?}");
+    }
 }
 
 /// The name of a stored scenario states the property that must hold, not the seed that it came from.

@@ -57,7 +57,6 @@ renew_member() {
   if systemctl --quiet is-active "$guard.service"; then
     # PostgreSQL's unit may still have the drop-in of an earlier release, which bound it to the guard.
     pgfo guard --config "$config" --install
-    # The guard of release 0.1 ignores this signal, and keeps running until the host reboots.
     systemctl kill --kill-who=main --signal=SIGHUP "$guard.service"
   fi
 }

@@ -5,6 +5,7 @@ use crate::lockstep::Ensemble;
 use crate::machine::Machine;
 use crate::prelude::*;
 use crate::record::Record;
+use crate::recover::fold_batch;
 use crate::stamp::Seq;
 use alloc::collections::VecDeque;
 
@@ -31,7 +32,6 @@ pub trait Failures {
 pub struct Auditor<M: Machine + ?Sized> {
     ensemble: Ensemble<M>,
     expected: VecDeque<(u8, Seq, M::Event)>,
-    decisions_checked: u64,
 }
 
 impl<M> Auditor<M>
@@ -41,17 +41,14 @@ where
 {
     /// Creates an auditor. The machines must be in their state before the first record.
     pub fn new(ensemble: Ensemble<M>) -> Self {
-        Self { ensemble, expected: VecDeque::new(), decisions_checked: 0 }
+        Self { ensemble, expected: VecDeque::new() }
     }
 
-    /// Returns how many decisions were compared so far.
-    pub fn decisions_checked(&self) -> u64 {
-        self.decisions_checked
-    }
-
-    /// Returns the machines in their state after the last record.
-    pub fn ensemble(&self) -> &Ensemble<M> {
-        &self.ensemble
+    /// Folds one whole batch without checking its decisions.
+    pub fn fold(&mut self, batch: &[Record<M::Event>]) {
+        for seat in self.ensemble.seats_mut() {
+            fold_batch(seat.machine.as_mut(), seat.actor, batch, &[]);
+        }
     }
 
     /// Checks one whole batch, which is an observation and the decisions on it, and appends the differences to `found`.
@@ -64,7 +61,6 @@ where
             batch.iter().filter_map(|r| Some((r.event.failed_actor()?, r.cause?))).collect();
         for record in batch {
             if let Some(cause) = record.cause {
-                self.decisions_checked += 1;
                 self.compare(record, cause, found);
             }
             for seat in self.ensemble.seats_mut() {

@@ -176,11 +176,6 @@ impl<M: Machine + ?Sized> Ensemble<M> {
         Self { seats, answers: Answers::default() }
     }
 
-    /// Returns the seats in order.
-    pub fn seats(&self) -> &[Seat<M>] {
-        &self.seats
-    }
-
     /// Returns the seats in order, to step them one by one.
     pub(crate) fn seats_mut(&mut self) -> &mut [Seat<M>] {
         &mut self.seats

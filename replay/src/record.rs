@@ -3,15 +3,6 @@
 use crate::stamp::{BootNanos, Seq, WallNanos};
 use serde::{Deserialize, Serialize};
 
-/// Whether a record was observed from outside or decided by a role.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum RecordKind {
-    /// A fact from outside; it starts a batch.
-    Observation,
-    /// A role's conclusion, in response to the record that `cause` names.
-    Decision,
-}
-
 /// One event of a member's log, with its sequence number and its timestamps.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record<E> {
@@ -27,11 +18,4 @@ pub struct Record<E> {
     pub cause: Option<Seq>,
     /// The event.
     pub event: E,
-}
-
-impl<E> Record<E> {
-    /// Returns whether this record is an observation or a decision.
-    pub const fn kind(&self) -> RecordKind {
-        if self.cause.is_some() { RecordKind::Decision } else { RecordKind::Observation }
-    }
 }

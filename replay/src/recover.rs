@@ -3,47 +3,9 @@
 
 use crate::audit::Failures;
 use crate::machine::Machine;
-use crate::prelude::*;
+
 use crate::record::Record;
 use crate::stamp::Seq;
-
-/// Folds a log, record by record, into one machine.
-pub struct Recovery<'m, M: Machine + ?Sized> {
-    machine: &'m mut M,
-    actor: u8,
-    batch: Vec<Record<M::Event>>,
-    folded: u64,
-}
-
-impl<'m, M> Recovery<'m, M>
-where
-    M: Machine + ?Sized,
-    M::Event: Failures,
-{
-    /// Begins to fold into `machine`, whose decisions carry `actor`.
-    pub fn new(machine: &'m mut M, actor: u8) -> Self {
-        Self { machine, actor, batch: Vec::new(), folded: 0 }
-    }
-
-    /// Takes the next record of the log.
-    pub fn push(&mut self, record: Record<M::Event>) {
-        if record.cause.is_none() {
-            self.fold();
-        }
-        self.batch.push(record);
-    }
-
-    /// Folds the remaining records and returns the total number of records folded.
-    pub fn finish(mut self) -> u64 {
-        self.fold();
-        self.folded
-    }
-
-    fn fold(&mut self) {
-        self.folded += fold_batch(self.machine, self.actor, &self.batch, &[]);
-        self.batch.clear();
-    }
-}
 
 /// Folds one whole batch into a machine and returns the number of records folded. It skips an observation if the log says that
 /// the machine failed on it, or if it is in `left_out`.

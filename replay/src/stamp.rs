@@ -1,22 +1,20 @@
 //! Stamps: the numbers that order and date a record. They hold no policy and read no clock.
 
 use core::fmt;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 /// The number of a record in one member's log. The first record is number 1, and there are no gaps.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
+#[display("#{_0}")]
 pub struct Seq(pub u64);
 
 impl Seq {
     /// Returns the number that follows.
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
-    }
-}
-
-impl fmt::Display for Seq {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "#{}", self.0)
     }
 }
 

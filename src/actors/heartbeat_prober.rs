@@ -5,6 +5,8 @@
 //! - **It emits** the observations `ProbeCompleted` and `ReceiverSeen`, and those of the `watches` that it drives.
 //! - **Its rule** is the choice of the primary to probe, which is `pgfo_core::Watch`. The EscalationTracker judges the results.
 
+mod heartbeat;
+
 use super::controller::identity::IdentityWatch;
 use super::role_shell::Ping;
 use crate::support::complaint::Complaint;
@@ -15,12 +17,12 @@ use crate::watches::receiver::ReceiverWatch;
 use crate::watches::service::{ServiceLimits, ServiceWatch};
 use crate::watches::sessionless::SessionlessWatch;
 use actix::prelude::*;
+use heartbeat::{Heartbeat, LocalWatches};
 use pgfo_core::{Nanos, Watch};
 use pgfo_events::{Announcement, MemberId, Observation, ProbeFailure, ProbeKind, ProbeReport, SignOfLife};
-use pgfo_postgres::{Connector, Probe, ProbeOutcome, Prober, SeenCheckpoint, Step};
+use pgfo_postgres::{Connector, Probe, ProbeOutcome, Prober, Step};
 use pgfo_system::finding::Findings;
 use slog::{Logger, o};
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -85,13 +87,22 @@ pub struct Beat;
 #[rtype(result = "()")]
 struct Distrust(MemberId);
 
-/// The start time of the local postmaster, the PID of its WAL receiver, and the member from which that receiver streams.
-type Sender = (i64, i32, Option<MemberId>);
-
 struct Target {
     prober: Arc<Mutex<Prober>>,
     /// A probe over a new connection failed, so responses over the persistent connection are not trusted.
     distrusted: bool,
+}
+
+impl Target {
+    /// Drops a distrusted connection. While a probe holds it, that is left to the next heartbeat.
+    fn drop_distrusted(&mut self) {
+        if self.distrusted
+            && let Ok(mut prober) = self.prober.try_lock()
+        {
+            prober.disconnect();
+            self.distrusted = false;
+        }
+    }
 }
 
 /// The actor that probes PostgreSQL instances.
@@ -102,15 +113,9 @@ pub struct HeartbeatProber {
     kept: BTreeMap<MemberId, Target>,
     massages: usize,
     due: Instant,
-    /// The last sender that was reported.
-    reported_sender: Rc<Cell<Option<Sender>>>,
-    /// `None` if there is no local PostgreSQL instance.
-    receivers: Option<Rc<ReceiverWatch>>,
-    service: Option<Rc<ServiceWatch>>,
+    local: LocalWatches,
     /// `None` if there is no local PostgreSQL instance.
     identities: Option<Rc<IdentityWatch>>,
-    sessionless: Rc<SessionlessWatch>,
-    checkpoints: Rc<CheckpointWatch>,
     commits: CommitWatch,
     findings: Findings,
     logger: Logger,
@@ -131,9 +136,13 @@ impl HeartbeatProber {
         logger: Logger,
     ) -> Addr<Self> {
         Supervisor::start(move |_| Self {
-            service: service_of(&targets, &observer, &findings, &logger),
-            sessionless: Rc::new(SessionlessWatch::new(observer.clone(), logger.clone())),
-            checkpoints: CheckpointWatch::new(findings.clone(), logger.clone()),
+            local: LocalWatches {
+                receivers,
+                service: service_of(&targets, &observer, &findings, &logger),
+                sessionless: Rc::new(SessionlessWatch::new(observer.clone(), logger.clone())),
+                checkpoints: CheckpointWatch::new(findings.clone(), logger.clone()),
+                reported_sender: Rc::default(),
+            },
             findings,
             targets: Rc::new(targets),
             observer,
@@ -141,24 +150,11 @@ impl HeartbeatProber {
             kept: BTreeMap::new(),
             massages: 0,
             due: Instant::now(),
-            reported_sender: Rc::default(),
-            receivers,
             identities,
             commits,
             logger,
             complaints: BTreeMap::new(),
         })
-    }
-
-    /// Returns the member to which the local WAL receiver is connected, if there is a receiver. This is reported once for each
-    /// change and once for each new receiver, because the upstream of an earlier receiver says nothing about the next one.
-    fn sender_of(targets: &ProbeTargets, outcome: &ProbeOutcome) -> Option<Sender> {
-        let ProbeOutcome::Answered(answer) = outcome else { return None };
-        let receiver = answer.receiver.as_ref()?;
-        let (host, port) = (receiver.sender_host.as_deref()?, receiver.sender_port?);
-        let mut members = targets.connectors.iter();
-        let found = members.find(|(m, c)| **m != targets.me && c.conninfo().has_server(host, port));
-        Some((answer.postmaster_start.0, receiver.pid, found.map(|(member, _)| *member)))
     }
 
     fn complaint(&mut self, target: MemberId) -> Rc<Complaint> {
@@ -167,93 +163,31 @@ impl HeartbeatProber {
     }
 
     fn heartbeat(&mut self, target: MemberId, stalled: Nanos, ctx: &mut Context<Self>) {
-        let Some(asked) = self.targets.connectors.get(&target).cloned() else { return };
-        let renew_after = self.targets.renew_after;
-        let own = target == self.targets.me;
+        let Some(connector) = self.targets.connectors.get(&target).cloned() else { return };
+        let is_local = target == self.targets.me;
         let kept = self.kept.entry(target).or_insert_with(|| {
-            let prober = Prober::new(asked.clone(), renew_after);
+            let prober = Prober::new(connector.clone(), self.targets.renew_after);
             Target {
-                prober: Arc::new(Mutex::new(if own { prober.needed() } else { prober })),
+                prober: Arc::new(Mutex::new(if is_local { prober.needed() } else { prober })),
                 distrusted: false,
             }
         });
-        let fresh = kept.distrusted;
-        let prober = kept.prober.clone();
-        let deadline = Instant::now() + self.targets.timeout;
-        let observer = self.observer.clone();
-        let complaint = self.complaint(target);
-        let me = ctx.address();
-        let commits =
-            (self.watch.primary() == Some(target)).then(|| (self.commits.clone(), self.targets.interval));
-        let local = own.then(|| (self.targets.clone(), self.reported_sender.clone()));
-        let receivers = self.receivers.clone().filter(|_| own);
-        let service = self.service.clone().filter(|_| own);
-        // A hung disk may keep the probe itself from ending.
-        service.iter().for_each(ServiceWatch::report_storage);
-        let held = prober.clone();
-        let (identities, sessionless) = (self.identities.clone(), self.sessionless.clone());
-        let checkpoints = self.checkpoints.clone();
-        // Only one probe per target is outstanding. While one is in progress, this heartbeat is skipped.
-        let Ok(mut prober) = prober.try_lock_owned() else { return };
-        actix::spawn(async move {
-            let (mut probe, is_inspected) = match local.as_ref().and_then(|it| it.0.service.as_ref()) {
-                Some(limits) => {
-                    sessionless.probe(&mut prober, (limits, asked.conninfo()), fresh, deadline).await
-                }
-                None => (prober.probe(fresh, deadline).await, false),
-            };
-            if let ProbeOutcome::Answered(answer) = &probe.outcome
-                && let Some(limits) = local.as_ref().and_then(|it| it.0.service.as_ref())
-                && let Some(seen) = SeenCheckpoint::of(answer, is_inspected)
-            {
-                checkpoints.see(seen, limits);
-            }
-            if let (ProbeOutcome::Answered(a), Some(receivers)) = (&mut probe.outcome, &receivers)
-                && !is_inspected
-            {
-                a.receive_lsn = receivers.records.of(a.replay_lsn, a.receive_lsn, deadline).await;
-                a.timeline = receivers.timeline_of(a, deadline).await;
-            }
-            let report = reported(&probe, &asked, service.as_deref(), &complaint);
-            if is_evidence(&report) {
-                prober.disconnect();
-                // The message is lost only if the prober has stopped, and its trust in the connection ends with it.
-                let _ = me.try_send(Distrust(target));
-            }
-            // I1: identify the instance before its response is reported, while the session whose backend is inspected is still
-            // open.
-            if let (Some(identities), ProbeOutcome::Answered(answer)) = (&identities, &probe.outcome) {
-                match own {
-                    true => identities.identify_instance(&mut prober, answer).await,
-                    false => identities.heard(target, answer),
-                }
-            }
-            if let Some(identities) = identities.filter(|_| own) {
-                identities.asked(&probe.outcome);
-            }
-            drop(prober);
-            if let Some((targets, reported_value)) = local
-                && let Some(sender @ (.., from)) = Self::sender_of(&targets, &probe.outcome)
-                && reported_value.replace(Some(sender)) != Some(sender)
-            {
-                observer.report(Observation::ReceiverSeen { from }).await;
-            }
-            let took = probe.latency;
-            let kind = ProbeKind::Heartbeat;
-            observer.report(Observation::ProbeCompleted { target, kind, report, took, stalled }).await;
-            if let Some(service) = service {
-                if is_inspected { service.see_standby() } else { service.seen(&probe, &held) }
-            }
-            // The receiver's exit must be reported after this probe's view of it.
-            if let (Some(receivers), Some(pid)) = (receivers, receiver_of(&probe.outcome)) {
-                receivers.found(pid);
-            }
-            if let (Some((commits, interval)), ProbeOutcome::Answered(answer)) = (commits, &probe.outcome)
-                && !answer.in_recovery
-            {
-                commits.check(target, answer, &held, interval).await;
-            }
-        });
+        kept.drop_distrusted();
+        let heartbeat = Heartbeat {
+            target,
+            connector,
+            prober: kept.prober.clone(),
+            deadline: Instant::now() + self.targets.timeout,
+            stalled,
+            targets: self.targets.clone(),
+            observer: self.observer.clone(),
+            complaint: self.complaint(target),
+            actor: ctx.address(),
+            identities: self.identities.clone(),
+            local: is_local.then(|| self.local.clone()),
+            commits: (self.watch.primary() == Some(target)).then(|| self.commits.clone()),
+        };
+        heartbeat.start();
     }
 }
 
@@ -302,8 +236,9 @@ impl Handler<Massage> for HeartbeatProber {
         let observer = self.observer.clone();
         let complaint = self.complaint(target);
         let me = ctx.address();
-        let identities = self.identities.clone().filter(|_| target == self.targets.me);
-        let service = self.service.clone().filter(|_| target == self.targets.me);
+        let is_local = target == self.targets.me;
+        let identities = if is_local { self.identities.clone() } else { None };
+        let service = if is_local { self.local.service.clone() } else { None };
         let begun = Instant::now();
         let probing = async move {
             let asked = connector.clone();
@@ -332,11 +267,7 @@ impl Handler<Distrust> for HeartbeatProber {
     fn handle(&mut self, Distrust(target): Distrust, _: &mut Context<Self>) {
         if let Some(kept) = self.kept.get_mut(&target) {
             kept.distrusted = true;
-            if let Ok(mut prober) = kept.prober.try_lock() {
-                prober.disconnect();
-                // The next connection is new anyway, so its response is trusted.
-                kept.distrusted = false;
-            }
+            kept.drop_distrusted();
         }
     }
 }
@@ -359,10 +290,10 @@ impl Handler<Retime> for HeartbeatProber {
 
     fn handle(&mut self, Retime(targets): Retime, _: &mut Context<Self>) {
         let earlier = std::mem::replace(
-            &mut self.service,
+            &mut self.local.service,
             service_of(&targets, &self.observer, &self.findings, &self.logger),
         );
-        if let Some((new, earlier)) = self.service.as_ref().zip(earlier) {
+        if let Some((new, earlier)) = self.local.service.as_ref().zip(earlier) {
             new.continue_from(&earlier);
         }
         self.targets = Rc::new(targets);
@@ -378,7 +309,7 @@ impl Handler<ChangeTargets> for HeartbeatProber {
         self.kept
             .retain(|id, _| old.get(id).map(Connector::conninfo) == new.get(id).map(Connector::conninfo));
         Rc::make_mut(&mut self.targets).connectors = new;
-        self.service.iter().for_each(|service| service.shared.set_others(self.targets.others()));
+        self.local.service.iter().for_each(|service| service.shared.set_others(self.targets.others()));
     }
 }
 
@@ -398,14 +329,6 @@ fn service_of(
     let service = ServiceWatch::new(limits, local, observer.clone(), findings.clone(), logger.clone());
     service.shared.set_others(targets.others());
     Some(service)
-}
-
-/// Returns the PID of the WAL receiver that a probe saw.
-fn receiver_of(outcome: &ProbeOutcome) -> Option<i32> {
-    match outcome {
-        ProbeOutcome::Answered(answer) => answer.receiver.as_ref().map(|r| r.pid),
-        _ => None,
-    }
 }
 
 /// Whether a report is a reason to distrust the persistent connection.

@@ -47,7 +47,10 @@ pub async fn listen_to_peers(
         match event {
             PeerEvent::Connected { member, hello } => {
                 observer
-                    .report(Observation::PeerCapabilities { member, capabilities: hello.capabilities() })
+                    .report(Observation::PeerCapabilities {
+                        member,
+                        capabilities: hello.extensions.capabilities,
+                    })
                     .await;
                 observer.report(Observation::PeerConnected { member, process: identity(&hello) }).await;
                 on_connection(member);

@@ -26,7 +26,7 @@ pub struct Plan {
 }
 
 /// The answer to an adoption request.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Answer {
     /// The member that is to become the primary.
     #[serde(default)]
@@ -38,6 +38,9 @@ pub struct Answer {
     pub term: Option<u64>,
     /// `None` while the member's position is unknown, and for a forced adoption that is already in progress.
     pub plan: Option<Plan>,
+    /// The term to which the plan of a dry run refers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub given_in: Option<u64>,
 }
 
 /// Asks a member whether an election can prove that it has every acknowledged commit (Q3). A refusal gives the reason against.

@@ -11,28 +11,20 @@ pub const FAILOVER_IMPOSSIBLE: &str = "failover-impossible";
 /// The kind of the problem that planned work is overdue or stuck.
 pub const WORK_OVERDUE: &str = "planned-work-overdue";
 
-/// How urgently an operator is needed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Level {
-    Ok,
-    Warning,
-    Critical,
-    /// There is no assessment.
-    #[default]
-    Unknown,
+words! {
+    /// How urgently an operator is needed.
+    #[derive(Default, PartialOrd, Ord)]
+    Level {
+        Ok = "ok",
+        Warning = "warning",
+        Critical = "critical",
+        /// There is no assessment.
+        #[default]
+        Unknown = "unknown",
+    }
 }
 
 impl Level {
-    pub const fn word(self) -> &'static str {
-        match self {
-            Self::Ok => "ok",
-            Self::Warning => "warning",
-            Self::Critical => "critical",
-            Self::Unknown => "unknown",
-        }
-    }
-
     /// A fault is critical if clients cannot write, or if data is about to be lost or to diverge.
     pub const fn of(heading: Heading) -> Self {
         match heading {
@@ -148,7 +140,6 @@ pub struct Failover {
     /// The WAL that only the primary has, according to the last heartbeats. `None` if no standby reports its position.
     pub loss_bytes: Option<u64>,
     /// Whether quorum commit ensures that the failover keeps every acknowledged commit. `loss_bytes` is 0 then.
-    #[serde(default)]
     pub lossless: bool,
     /// Whether it keeps at least every commit that the synchronous standbys have confirmed.
     #[serde(default)]
@@ -156,10 +147,8 @@ pub struct Failover {
     /// Why no standby would take over.
     pub blocker: Option<Blocker>,
     /// The members whose PostgreSQL would not come back after a stop or a reboot.
-    #[serde(default)]
     pub would_not_start: Vec<String>,
     /// Whether commits would stop with the synchronous standbys, because pgfo cannot change the primary's settings.
-    #[serde(default)]
     pub needs_standbys: bool,
     /// Whether a comparison has found a difference in the successor's data.
     #[serde(default)]

@@ -20,12 +20,9 @@ pub struct CheckReport {
     pub members_reachable: usize,
     pub standbys_streaming: usize,
     pub standbys_electable: usize,
-    #[serde(default)]
     pub replication: Commits,
-    #[serde(default)]
     pub failover_time: Option<FailoverTime>,
     /// The standbys that have WAL to replay, with its size in bytes.
-    #[serde(default)]
     pub replay_backlogs: BTreeMap<String, u64>,
     #[serde(flatten)]
     pub assessment: Assessment,

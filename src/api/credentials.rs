@@ -63,13 +63,11 @@ pub struct CredentialState {
     /// Increases with each change of the password; 0 if it never changed.
     pub password_generation: u64,
     /// Whether the member records that generation in the database, so that a successor which has missed a change notices it.
-    #[serde(default)]
     pub records_generation: bool,
     /// Why the last change of the password is not complete on this member.
     pub password_unfinished: Option<String>,
-    /// The key of the new authority that the member's administrator has accepted. An earlier release accepts any, and sends `None`.
-    #[serde(default)]
-    pub accepted_authorities: Option<Vec<Fingerprint>>,
+    /// The key of the new authority that the member's administrator has accepted.
+    pub accepted_authorities: Vec<Fingerprint>,
 }
 
 /// Creates a private key, which never leaves its host, and returns the public key in PEM format.
@@ -88,7 +86,6 @@ pub struct TrustAuthority {
     pub certificate: String,
     pub alone: bool,
     /// The certificate with which a trusted authority names this one as its successor.
-    #[serde(default)]
     pub endorsement: Option<String>,
 }
 
@@ -138,6 +135,5 @@ pub struct Password {
     pub generation: u64,
     pub password: String,
     /// Whether the password is that of the caller's own role as a witness.
-    #[serde(default)]
     pub is_of_witness: bool,
 }

@@ -26,7 +26,6 @@ pub struct HttpEndpoint {
     /// Whether other hosts reach the member, but not its server.
     pub is_loopback_only: bool,
     /// Whether `address` is an IPv6 address, although the server listens only on the host's IPv4 addresses.
-    #[serde(default)]
     pub lacks_ipv6: bool,
 }
 

@@ -23,6 +23,5 @@ pub struct Leaving {
     /// Whether a load balancer has recently checked the member.
     pub gets_health_checks: bool,
     /// Whether the member was migrated from another failover manager.
-    #[serde(default)]
     pub has_former_manager: bool,
 }

@@ -53,7 +53,7 @@ pub struct Link {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Measurement {
     pub reachable: bool,
-    /// One round trip to a daemon, or the time to connect to PostgreSQL and run a query. `None` for a daemon of an earlier release.
+    /// One round trip to a daemon, or the time to connect to PostgreSQL and run a query. `None` if the attempt failed.
     pub time_us: Option<u64>,
     pub error: Option<String>,
 }

@@ -18,10 +18,8 @@ pub struct Members {
     pub primary: Option<String>,
     pub members: Vec<Listed>,
     /// The change that is proposed and not committed, such as "the removal of node3".
-    #[serde(default)]
     pub pending: Option<String>,
     /// The locations whose members neither vote nor take over.
-    #[serde(default)]
     pub passive: Vec<String>,
 }
 
@@ -34,10 +32,8 @@ pub struct Listed {
     /// Whether the member's event log was ever registered. If not, the member has not joined yet.
     pub registered: bool,
     /// The member's key. It is unknown without TLS, and until the member has been invited or has connected.
-    #[serde(default)]
     pub key: Option<Fingerprint>,
     /// When the member's unused invitation expires, in seconds since 1970-01-01 UTC.
-    #[serde(default)]
     pub invitation_expires: Option<i64>,
 }
 

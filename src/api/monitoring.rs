@@ -12,13 +12,10 @@ use serde::{Deserialize, Serialize};
 pub struct Monitoring {
     pub status: StatusReport,
     /// Whether the cluster could fail over, and whether an operator is needed.
-    #[serde(default)]
     pub assessment: Assessment,
     /// `None` until the daemon has read its incident files.
-    #[serde(default)]
     pub incidents: Option<IncidentHistory>,
     /// The addresses, upstreams and tags of the members.
-    #[serde(default)]
     pub members: Vec<MemberInfo>,
 }
 

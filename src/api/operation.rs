@@ -10,9 +10,8 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Operation {
-    /// An earlier release does not name the version.
     Upgrade {
-        to: Option<u32>,
+        to: u32,
     },
     AbortUpgrade,
     FinishUpgrade,
@@ -89,8 +88,7 @@ impl Operation {
     /// Returns the command that continues the operation.
     pub fn command(self) -> String {
         let options = match self {
-            Self::Upgrade { to: Some(to) } => &format!(" --to {to}"),
-            Self::Upgrade { to: None } => " --to VERSION",
+            Self::Upgrade { to } => &format!(" --to {to}"),
             Self::AbortUpgrade => " --abort",
             Self::FinishUpgrade => " --finish",
             Self::RestartAll | Self::RotateCertificate { all: true } => " --all",
@@ -199,13 +197,9 @@ impl OperationSeen {
 pub struct SetClaim {
     pub id: u64,
     pub releases: bool,
-    /// An earlier release claims a member only for an upgrade, and sends none of these fields.
-    #[serde(default)]
-    pub operation: Option<Operation>,
-    #[serde(default)]
+    pub operation: Operation,
     pub step: String,
     /// Whether the command that releases the member has ended early.
-    #[serde(default)]
     pub is_interrupted: bool,
 }
 

@@ -41,9 +41,7 @@ pub struct Inspected {
     pub in_force: Option<InForce>,
     /// Why the member could not apply the proposed overrides.
     pub obstacle: Option<String>,
-    /// `None` from a release without `pgfo set`.
-    #[serde(default)]
-    pub settings: Option<MemberSettings>,
+    pub settings: MemberSettings,
 }
 
 /// The keys of `pgfo set` on one member.
@@ -88,9 +86,7 @@ pub struct MemberTiming {
     pub hiding_keys: Vec<String>,
     /// Why the preset that a command has set is not applied.
     pub conflict: Option<String>,
-    /// `None` from a release that records no stalls, and accepts no stall as a preset.
-    #[serde(default)]
-    pub stalls: Option<Vec<StallMargin>>,
+    pub stalls: Vec<StallMargin>,
 }
 
 /// The replication mode that the primary has put in force.
@@ -105,6 +101,6 @@ pub struct InForce {
     /// Whether PostgreSQL uses this mode, with all standbys that are able to confirm.
     pub is_settled: bool,
     pub is_paused: bool,
-    /// The voters that the primary does not reach, or whose release lacks quorum commit.
+    /// The voters that the primary does not reach.
     pub unsupported: Vec<String>,
 }

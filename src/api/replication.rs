@@ -1,5 +1,6 @@
 //! The state of quorum commit in `pgfo status --json`. With asynchronous replication, only the keys about waiting commits are set.
 
+use crate::words::words;
 use pgfo_config::Confirm;
 use serde::{Deserialize, Serialize};
 
@@ -12,20 +13,11 @@ pub enum Mode {
     Quorum,
 }
 
-/// What the primary does if too few standbys confirm.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Policy {
-    Available,
-    Strict,
-}
-
-impl Policy {
-    pub const fn word(self) -> &'static str {
-        match self {
-            Self::Available => "available",
-            Self::Strict => "strict",
-        }
+words! {
+    /// What the primary does if too few standbys confirm.
+    Policy {
+        Available = "available",
+        Strict = "strict",
     }
 }
 

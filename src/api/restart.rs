@@ -2,8 +2,6 @@
 
 use super::call::{Access, Call};
 use pgfo_postgres::Limits;
-use pgfo_system::control::ControlError;
-use pgfo_system::finding::fixed_words::says_below_primary;
 use serde::{Deserialize, Serialize};
 
 /// One run of a member's PostgreSQL.
@@ -32,13 +30,6 @@ impl Call for DescribeFailingRun {
     type Reply = Option<Run>;
 }
 
-/// The answer to a configuration check that found no problem (M8).
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Checked {
-    /// False if the member runs a release that cannot check its configuration.
-    pub checked: bool,
-}
-
 /// Asks a daemon to query a member's PostgreSQL for the limits that decide the order of restarts.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct QueryLimits {
@@ -63,9 +54,3 @@ pub struct MemberLimits {
 
 /// The code of a trial start that failed only because a standby's limits are below its primary's.
 pub const BELOW_PRIMARY: &str = "below-primary";
-
-/// Returns whether a trial start failed only because a standby's limits are below its primary's.
-pub fn is_below_primary(refusal: &ControlError) -> bool {
-    // Only a daemon of an earlier release gives a trial start the second code, for every cause.
-    refusal.code == BELOW_PRIMARY || refusal.code == "would-not-start" && says_below_primary(&refusal.message)
-}

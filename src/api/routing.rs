@@ -25,7 +25,7 @@ pub struct Routing {
     /// Whether another member should answer for that address now. Only `pgfo vip` receives it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub expects_vip_answer: bool,
-    /// Whether the daemon accepts reports of whether clients can reach this member. Release 0.3 refuses such a report.
+    /// Set for `pgfo vip`, which in release 0.6.0 otherwise does not report whether clients can reach this member.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accepts_access: bool,
     /// The state for the other health checks. Only the HTTP server receives it.

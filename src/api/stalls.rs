@@ -1,5 +1,6 @@
 //! The longest stalls that the primaries have had, compared with the stalls that the timing tolerates.
 
+use crate::words::words;
 use pgfo_config::{Config, Preset, STALL_SECONDS};
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, UNIX_EPOCH};
@@ -9,24 +10,17 @@ pub const STALL_DAYS: u64 = 30;
 /// A suggested duration is a multiple of this many seconds.
 const SUGGESTION_STEP: u8 = 5;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum StallKind {
-    /// The primary had no contact with the voters that its lease needs.
-    Host,
-    /// The storage of its data directory did not respond.
-    Storage,
+words! {
+    #[derive(PartialOrd, Ord)]
+    StallKind {
+        /// The primary had no contact with the voters that its lease needs.
+        Host = "host",
+        /// The storage of its data directory did not respond.
+        Storage = "storage",
+    }
 }
 
 impl StallKind {
-    /// Returns the value in the JSON output and in the metrics.
-    pub const fn word(self) -> &'static str {
-        match self {
-            Self::Host => "host",
-            Self::Storage => "storage",
-        }
-    }
-
     /// Returns the longest stall of this kind that a preset tolerates.
     pub fn tolerated_ms(self, preset: Preset) -> u64 {
         match self {

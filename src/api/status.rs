@@ -14,7 +14,6 @@ use pgfo_events::rejoin::Step;
 use pgfo_system::finding::Check;
 use pgfo_system::runbook::Heading;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// A standby with more WAL than this to replay ranks after the others in an election.
 pub const REPLAY_BACKLOG_LARGE: u64 = pgfo_core::TAKEOVER_GAP_MAX;
@@ -103,7 +102,6 @@ pub struct StatusReport {
     pub primary: Option<String>,
     pub announced: Option<String>,
     /// The system identifier of the announced primary's data. It is text, because it exceeds the numbers of many JSON readers.
-    #[serde(default)]
     pub system_identifier: Option<String>,
     pub health: Health,
     /// Whether this member reaches fewer voters than a quorum. The report then shows only its last known state.
@@ -112,31 +110,24 @@ pub struct StatusReport {
     pub complaints: Vec<String>,
     pub faults: Vec<HealthFault>,
     pub hints: Vec<String>,
-    /// Whether some voters still wait out the lease after a change of the member list. An earlier release sends `None`.
-    #[serde(default)]
-    pub settling: Option<bool>,
+    /// Whether some voters still wait out the lease after a change of the member list.
+    pub settling: bool,
     /// What a failover would lose now, unless the lag is only momentary.
-    #[serde(default)]
     pub failover_loss: Option<FailoverLoss>,
     /// How long a failover would take now, if one is possible.
-    #[serde(default)]
     pub failover_time: Option<FailoverTime>,
     /// The longest recent stalls of the primary, and their limits.
-    #[serde(default)]
     pub stalls: Vec<StallMargin>,
     #[serde(rename = "foreseen")]
     pub findings: Vec<MemberFinding>,
     pub paused: Option<String>,
     /// The pause that an operator asked for.
-    #[serde(default)]
     pub pause: Option<PauseSeen>,
     /// A switchover that is in progress or was recently aborted.
-    #[serde(default)]
     pub switchover: Option<SwitchoverSeen>,
     /// A long step of a switchover or a restart.
     pub shutdown: Option<ShutdownProgress>,
     /// The long operation that runs, or that has left something to do.
-    #[serde(default)]
     pub operation: Option<OperationSeen>,
     pub voters: usize,
     pub quorum: usize,
@@ -146,22 +137,16 @@ pub struct StatusReport {
     pub listens_because: Option<String>,
     pub log: String,
     /// The systemd unit that runs this member's PostgreSQL, or that ran it last.
-    #[serde(default)]
     pub postgres_unit: Option<String>,
     pub members: Vec<Member>,
     /// The locations of the members, if there is more than one.
-    #[serde(default)]
     pub sites: Vec<Site>,
     /// The state of the poolers. Empty unless this member is the primary.
-    #[serde(default)]
     pub poolers: Vec<Pooler>,
     /// The virtual address of the primary, without its prefix, if this member's configuration has one.
-    #[serde(default)]
     pub vip: Option<String>,
     /// The losses that the operator has not acknowledged.
-    #[serde(default)]
     pub lost_commits: Vec<LossSeen>,
-    #[serde(default)]
     pub replication: Replication,
 }
 
@@ -194,11 +179,6 @@ impl StatusReport {
         } else {
             Ok(())
         }
-    }
-
-    /// Returns whether some voters cannot vote yet after a change of the member list.
-    pub fn is_settling(&self) -> bool {
-        self.settling.unwrap_or_else(|| pgfo_system::finding::fixed_words::says_settling(&self.hints))
     }
 }
 
@@ -290,7 +270,7 @@ pub fn bytes(n: u64) -> String {
 pub struct SwitchoverSeen {
     /// Identifies the switchover. The ID is local to this member.
     pub id: u64,
-    /// The successor. `None` if the switchover was refused before a successor was chosen.
+    /// The successor. Release 0.6.0 also reports a refused request, which has none.
     pub to: Option<String>,
     /// Why the switchover was aborted and the primary kept its role.
     pub given_up: Option<String>,
@@ -312,7 +292,8 @@ pub struct PauseSeen {
 }
 
 /// One problem in the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
+#[display("{what}; see \"{runbook}\" in {}", pgfo_system::runbook::PAGE)]
 pub struct HealthFault {
     /// A stable identifier for scripts.
     pub kind: String,
@@ -370,12 +351,6 @@ impl HealthFault {
     }
 }
 
-impl fmt::Display for HealthFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}; see \"{}\" in {}", self.what, self.runbook, pgfo_system::runbook::PAGE)
-    }
-}
-
 /// A readiness finding, and the member that reported it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberFinding {
@@ -405,10 +380,8 @@ pub struct Member {
     pub replay_lsn: Option<String>,
     pub lag_bytes: Option<u64>,
     /// By how much a standby is ahead of the primary on the same timeline; `lag_bytes` is absent then.
-    #[serde(default)]
     pub ahead_bytes: Option<u64>,
     /// The WAL that a standby has received and not replayed. `lag_bytes` does not include it.
-    #[serde(default)]
     pub replay_backlog_bytes: Option<u64>,
     pub priority: Option<u32>,
     pub verdict: Option<SeesPrimary>,
@@ -422,15 +395,12 @@ pub struct Member {
     pub unelectable_because: Option<String>,
     pub sealed: Option<bool>,
     pub votes: bool,
-    #[serde(default)]
     pub location: String,
     /// Whether that location is passive.
-    #[serde(default)]
     pub passive: bool,
     /// Whether its standby has WAL that the last primary lacks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub diverged: bool,
-    #[serde(default)]
     pub rejoin: Option<RejoinSeen>,
     /// The comparison of its data with the primary's. `None` for a witness, and for a member that has not reported it.
     #[serde(default)]
@@ -445,6 +415,5 @@ pub struct RejoinSeen {
     pub bytes_per_s: Option<u64>,
     pub left_s: Option<u64>,
     /// Whether the rejoin has made no progress for a long time. Other rejoins do not wait for a stuck one.
-    #[serde(default)]
     pub stuck: bool,
 }

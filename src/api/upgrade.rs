@@ -4,7 +4,6 @@ use super::call::{Access, Call};
 use super::operation::{Claim, ClaimState, Operation};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::{Path, PathBuf};
 
 /// What the operator has asked for. It is the same on all members.
@@ -56,7 +55,8 @@ impl Phase {
 }
 
 /// The places of one version on a member's host.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
+#[display("{}", self.directories().map(Path::to_string_lossy).collect::<Vec<_>>().join(", "))]
 pub struct Places {
     pub major: u32,
     pub bin: PathBuf,
@@ -72,12 +72,6 @@ impl Places {
     pub fn directories(&self) -> impl Iterator<Item = &Path> {
         let configuration = self.config_file.as_deref().and_then(Path::parent);
         [Some(&*self.data), self.wal.as_deref(), configuration].into_iter().flatten()
-    }
-}
-
-impl fmt::Display for Places {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.directories().map(Path::to_string_lossy).collect::<Vec<_>>().join(", "))
     }
 }
 
@@ -213,7 +207,7 @@ impl Record {
                 (Operation::FinishUpgrade, ClaimState::KeepsStandby)
             }
             Phase::Switched | Phase::Open if is_kept => (Operation::FinishUpgrade, ClaimState::Unfinished),
-            _ => (Operation::Upgrade { to: Some(self.plan.to) }, ClaimState::Unfinished),
+            _ => (Operation::Upgrade { to: self.plan.to }, ClaimState::Unfinished),
         };
         let step = match self.phase {
             Phase::Checked => "the old version runs",
@@ -274,15 +268,18 @@ impl Record {
     }
 }
 
-/// One step on one member.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// One step on one member. It is displayed as its name in the logs.
+#[derive(Clone, Debug, Serialize, Deserialize, derive_more::Display)]
 #[serde(rename_all = "kebab-case")]
+#[display(rename_all = "kebab-case")]
 pub enum Step {
+    #[display("check")]
     Check(Plan),
     /// Takes the new places into use, and writes a checkpoint, so that the shutdown has little to write.
     Prepare,
     Checkpoint,
     /// Stops PostgreSQL. A standby first replays up to the primary's last checkpoint.
+    #[display("stop")]
     Stop {
         primary: Option<Checkpoint>,
         term: u64,
@@ -290,8 +287,10 @@ pub enum Step {
         pause: Option<i64>,
     },
     /// Runs `pg_upgrade` on the primary.
+    #[display("pg_upgrade")]
     Upgrade,
     /// Builds the new data of a standby from its own files and the primary's bundle.
+    #[display("link")]
     Link {
         primary: Checkpoint,
     },
@@ -300,6 +299,7 @@ pub enum Step {
     /// Fills an empty data directory from the primary.
     Copy,
     /// Records the phase, and starts PostgreSQL.
+    #[display("start")]
     Start(Phase),
     /// Records on a standby that the primary may start the new version.
     Release,
@@ -308,6 +308,7 @@ pub enum Step {
     /// Makes this member's data the cluster's.
     Adopt,
     /// Like `Adopt`, after the operator has confirmed that the paused primary is gone.
+    #[display("adopt")]
     AdoptInPlaceOfLost,
     Analyze,
     Complete,
@@ -315,6 +316,7 @@ pub enum Step {
     CheckReturn,
     /// Records that the upgrade is being undone, and stops the new version. `loses_after` is the current term, if what the new
     /// version has written may be discarded.
+    #[display("halt")]
     Halt {
         loses_after: Option<u64>,
         #[serde(default)]
@@ -323,6 +325,7 @@ pub enum Step {
         pause: Option<i64>,
     },
     /// Records that the upgrade goes on with another primary, or in place of a return. `term` is the current term.
+    #[display("reopen")]
     Reopen {
         turn: Turn,
         term: u64,
@@ -332,34 +335,6 @@ pub enum Step {
     Return,
     /// Removes the data that is no longer used, and the record.
     Forget,
-}
-
-impl Step {
-    /// Returns the name for the logs.
-    pub const fn name(&self) -> &'static str {
-        match self {
-            Self::Check(_) => "check",
-            Self::Prepare => "prepare",
-            Self::Checkpoint => "checkpoint",
-            Self::Stop { .. } => "stop",
-            Self::Upgrade => "pg_upgrade",
-            Self::Link { .. } => "link",
-            Self::Switch => "switch",
-            Self::Copy => "copy",
-            Self::Start(_) => "start",
-            Self::Attach => "attach",
-            Self::Adopt | Self::AdoptInPlaceOfLost => "adopt",
-            Self::Analyze => "analyze",
-            Self::Complete => "complete",
-            Self::Halt { .. } => "halt",
-            Self::Release => "release",
-            Self::CheckReturn => "check-return",
-            Self::Reopen { .. } => "reopen",
-            Self::DisableSubscriptions => "disable-subscriptions",
-            Self::Return => "return",
-            Self::Forget => "forget",
-        }
-    }
 }
 
 /// What a step has found.
@@ -372,7 +347,7 @@ pub struct Findings {
     pub databases: u64,
     pub relations: u64,
     pub large_objects: u64,
-    /// Whether the member's release knows the rules U2 and U7 of this one.
+    /// True after every check. The command of release 0.6.0 otherwise refuses the member.
     pub is_current_release: bool,
     /// The settings of the new version that a standby needs at least as high as its primary.
     pub limits: BTreeMap<String, u64>,

@@ -30,8 +30,8 @@ pub struct AdoptArgs {
     /// How long to wait for the member to become the primary.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = read_duration)]
     pub timeout: Nanos,
-    /// Confirms that no PostgreSQL process remains on the paused primary, including backends, and that none will start.
-    /// Required only while the cluster is paused.
+    /// Confirms that no PostgreSQL process remains on the former primary, including backends, and that none will start.
+    /// Required only while the cluster is paused, or its primary is unidentified.
     #[arg(long)]
     pub paused_primary_is_gone: bool,
     /// Removes all other members and makes this member the primary, after a majority is lost permanently. Run the command on
@@ -81,6 +81,7 @@ impl AdoptArgs {
             accepts_data_loss: self.accept_data_loss,
             accepts_difference: self.accept_data_difference,
             dry_run,
+            given_in: None,
         }
     }
 
@@ -98,17 +99,16 @@ pub fn run(args: &AdoptArgs) -> anyhow::Result<Exit> {
             warnings: if is_due { sources_of_wal(&config, &args.name).lines } else { Vec::new() },
             ..Plan::default()
         });
-        return adopt(args, &config, None);
+        return adopt(args, &config, None, None);
     }
-    let (request, within) = (Request::Adoption(args.adoption(true)), Duration::from_nanos(args.timeout.0));
-    let answer = match ask_until_decided(&config, &request, within, args.is_forced(), |why| {
-        anstream::eprintln!("waiting: {why}")
-    }) {
-        Ok(answer) => answer,
-        Err(refusal) => return Ok(refusal.report()),
-    };
-    let Answer { term, mut plan, .. } = serde_json::from_value(answer)
-        .context("the daemon runs a different pgfo version than this command")?;
+    let (dry_run, within) = (Command::Adopt(args.adoption(true)), Duration::from_nanos(args.timeout.0));
+    let Answer { term, mut plan, given_in, .. } =
+        match ask_until_decided(&config, dry_run, within, args.is_forced(), |why| {
+            anstream::eprintln!("waiting: {why}")
+        }) {
+            Ok(answer) => answer,
+            Err(refusal) => return Ok(refusal.report()),
+        };
     if let Some(term) = term {
         return done(args, &config, term, args.deadline(), None, false);
     }
@@ -138,7 +138,7 @@ pub fn run(args: &AdoptArgs) -> anyhow::Result<Exit> {
             return Ok(refusal.report());
         }
     }
-    adopt(args, &config, plan)
+    adopt(args, &config, plan, given_in)
 }
 
 fn warn(plan: &Plan) {
@@ -165,10 +165,17 @@ fn confirm(args: &AdoptArgs) -> Result<(), Refusal> {
     }
 }
 
-/// Submits the adoption, and waits until the member is the primary. `plan` is the plan that the operator has already seen.
-fn adopt(args: &AdoptArgs, config: &Config, mut plan: Option<Plan>) -> anyhow::Result<Exit> {
+/// Submits the adoption, and waits until the member is the primary. `plan` is the plan that the operator has already seen, and
+/// `given_in` is its term.
+fn adopt(
+    args: &AdoptArgs,
+    config: &Config,
+    mut plan: Option<Plan>,
+    given_in: Option<u64>,
+) -> anyhow::Result<Exit> {
     let (name, timeout) = (&args.name, Duration::from_nanos(args.timeout.0));
-    let (answer, submission) = match submit::<Answer>(config, Command::Adopt(args.adoption(false)), timeout) {
+    let command = Command::Adopt(Adoption { given_in, ..args.adoption(false) });
+    let (answer, submission) = match submit::<Answer>(config, command, timeout) {
         Ok(submitted) => submitted,
         Err(refusal) => return Ok(refusal.report()),
     };
@@ -217,7 +224,7 @@ fn done(
 ) -> anyhow::Result<Exit> {
     let on = Primary { primary: args.name.clone(), term };
     let seen = if args.no_commit_check {
-        Ok(Writable { on, blocked: None, lacks_check: false })
+        Ok(Writable { on, blocked: None })
     } else {
         await_commit(config, on, until)
     };

@@ -117,10 +117,6 @@ pub fn run(args: &EventsArgs) -> anyhow::Result<Exit> {
             Err(ClientError::Stuck { .. }) if contact.is_some() => {}
             Err(ClientError::Refused(why))
                 if contact.is_some() && ["busy", "unanswered"].contains(&why.code.as_str()) => {}
-            Err(ClientError::Refused(why)) if why.code == "bad-request" => {
-                let why = "the daemon runs an earlier release, which has no events: restart it, or use `pgfo replay`";
-                return Ok(Refusal::refused(why).report());
-            }
             Err(ClientError::Refused(why)) if why.code == "unreadable" => {
                 return Ok(Refusal { exit: Exit::Unreadable, why: why.to_string() }.report());
             }

@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 
 /// Arguments of `pgfo explain`.
 ///
-/// The exit codes are those of `pgfo replay`: 0 if the records read are intact and all decisions were reproduced, 1 if a decision
+/// The exit codes are those of `pgfo replay`: 0 if the records read are intact and no derived decision differs, 1 if a decision
 /// differs, 2 for a usage error or an incident that does not exist, 3 if a log is unreadable from some record on, 4 if a
 /// decision differs but another core revision recorded it.
 #[derive(Clone, Debug, Args)]
@@ -106,7 +106,7 @@ struct LogReport<'a> {
     /// The number of records in the quiet periods that were not read.
     #[serde(skip_serializing_if = "Option::is_none")]
     records_skipped: Option<NonZeroU64>,
-    verdict: &'static str,
+    verdict: String,
     /// How far this member's clock was ahead of the majority's at the end of the log, in nanoseconds.
     clock_ahead_ns: i64,
     clock_set: Vec<ClockSet>,
@@ -267,7 +267,7 @@ fn json(
             member: file.audit.member(),
             records: file.audit.records,
             records_skipped: NonZeroU64::new(file.audit.records_skipped()),
-            verdict: file.audit.verdict().word(),
+            verdict: file.audit.verdict().to_string(),
             clock_ahead_ns: log.ahead_nanos(),
             clock_set: log.stretches.iter().filter_map(clock_set).collect(),
         })

@@ -164,7 +164,7 @@ fn list_all(args: &ListArgs, out: &mut impl Write) -> anyhow::Result<Exit> {
             table.add_row([
                 readable(time),
                 term.to_string(),
-                outcome.word().into(),
+                outcome.to_string(),
                 file.bytes.to_string(),
                 name,
             ]);
@@ -185,7 +185,7 @@ fn readable(time: &str) -> String {
 
 fn describe(file: &IncidentFile) -> serde_json::Value {
     json!({
-        "time": file.name.time, "term": file.name.term.0, "outcome": file.name.outcome.word(),
+        "time": file.name.time, "term": file.name.term.0, "outcome": file.name.outcome.to_string(),
         "bytes": file.bytes, "path": file.path,
     })
 }
@@ -208,7 +208,7 @@ fn show(args: &ShowArgs, out: &mut impl Write) -> anyhow::Result<Exit> {
             writeln!(
                 out,
                 "{} in term {}, starting with record {} at {}",
-                window.outcome.word(),
+                window.outcome,
                 window.term,
                 window.began,
                 readable(&name.time)

@@ -305,7 +305,7 @@ fn require_key(authority: &Path) -> Result<(), Refusal> {
 }
 
 /// Refuses an authority that this member does not trust, such as one that `pgfo rotate authority` replaced on another host.
-/// A daemon of an earlier release cannot list its authorities, and one without TLS has none.
+/// A daemon without TLS has no authorities.
 fn require_trusted(config: &Config, authority: &Path) -> Result<(), Refusal> {
     let me = &config.node.name;
     let Ok(state) = call(config, me, &InspectCredentials {}, AGREED_WITHIN)? else { return Ok(()) };
@@ -390,7 +390,7 @@ fn without_secrets(args: &InviteArgs, config: &Config, list: MemberList) -> Resu
         let text = pgfo_system::limited::read(&hba_file)
             .with_context(|| format!("could not read {}", hba_file.display()))?;
         access = Access { is_restricted, ..Access::written(&text).unwrap_or(access) };
-        // A daemon of an earlier release cannot send the rules.
+        // The new member uses these rules if it cannot read the primary's.
         if !is_restricted {
             access.local_role |= !instance.admits_owner()?;
             clients = String::from_utf8_lossy(&marked::renewed(&text, &[], marked::BlockPosition::Top))

@@ -60,12 +60,8 @@ pub(super) fn invite(
 }
 
 fn send(config: &Config, set: &SetKey) -> Result<(), Refusal> {
-    call(config, &config.node.name, set, SET_WITHIN)?.map_err(|why| match why {
-        CallError::Unsupported => {
-            Refusal::refused("the running daemon is of an earlier release, which knows no keys: restart pgfo")
-        }
-        why => Refusal::refused(format!("could not set the key of {}: {why}", set.member)),
-    })
+    call(config, &config.node.name, set, SET_WITHIN)?
+        .map_err(|why| Refusal::refused(format!("could not set the key of {}: {why}", set.member)))
 }
 
 /// Returns whether this host's certificate is that of the invitation, or has replaced it. A file without a key counts as used.
@@ -107,7 +103,7 @@ pub(super) fn read_snapshot(visitor: &Visitor<'_>, member: &str, address: &str) 
 }
 
 /// Presents the invitation to the members, so that it does not expire while the data is copied. Refuses if the members object.
-/// A member that is unreachable or runs an earlier release is skipped, and judges the key when the daemon connects.
+/// A member that is unreachable is skipped, and judges the key when the daemon connects.
 pub(super) fn redeem(invitation: &Invitation) -> Result<(), Refusal> {
     if invitation.key.is_empty() {
         return Ok(());

@@ -47,6 +47,15 @@ struct Named {
     locations: Vec<String>,
 }
 
+#[derive(clap::Args, Debug)]
+struct Forced {
+    #[command(flatten)]
+    named: Named,
+    /// Confirms that no PostgreSQL process remains on the last primary, and that none will start. Required only if that member is in the remaining location, and unreachable.
+    #[arg(long)]
+    paused_primary_is_gone: bool,
+}
+
 #[derive(clap::Subcommand, Debug)]
 enum LocationCommand {
     /// Lists the locations, and what the loss of each would cost.
@@ -70,9 +79,9 @@ enum LocationCommand {
         discard_unlogged: bool,
     },
     /// Continues in this member's location after most voters were lost with theirs. The latest commits may be lost.
-    Takeover(Named),
+    Takeover(Forced),
     /// Gives up the takeover by a location, and its commits, after a drill or a false alarm. Run it where the clients have stayed.
-    Abandon(Named),
+    Abandon(Forced),
     /// Rejoins the standbys of a location that has returned, and reports their lost commits.
     Rejoin(Named),
 }
@@ -97,13 +106,18 @@ pub fn run(args: &LocationArgs) -> anyhow::Result<Exit> {
         LocationCommand::Swap { named, to, drain, discard_unlogged } => {
             (named, Action::Swap { to: to.as_deref(), drain: *drain, discards_unlogged: *discard_unlogged })
         }
-        LocationCommand::Takeover(named) => (named, Action::Takeover),
-        LocationCommand::Abandon(named) => (named, Action::Abandon),
+        LocationCommand::Takeover(forced) => (&forced.named, Action::Takeover),
+        LocationCommand::Abandon(forced) => (&forced.named, Action::Abandon),
         LocationCommand::Rejoin(named) => (named, Action::Rejoin),
     };
     let (consent, timeout) =
         (Consent { dry_run: args.dry_run, yes: args.yes }, Duration::from_nanos(args.timeout.0));
-    let done = locations::run(&Job { config: &config, locations, consent, timeout }, action, &mut report);
+    let is_primary_gone = match &args.command {
+        LocationCommand::Takeover(forced) | LocationCommand::Abandon(forced) => forced.paused_primary_is_gone,
+        _ => false,
+    };
+    let job = Job { config: &config, locations, consent, is_primary_gone, timeout };
+    let done = locations::run(&job, action, &mut report);
     report.finish(done)
 }
 

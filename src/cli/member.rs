@@ -6,10 +6,11 @@ use super::member_move;
 use super::member_trial::{Trial, require_departed};
 use super::request::submit;
 use super::{host, keys, load, pipe};
+use crate::width::plain_table;
 use pgfo_api::membership::{Listed, Members};
 use pgfo_api::operation::Kind;
 use pgfo_api::requests::WithdrawalReceipt;
-use pgfo_api::status::{State, StatusReport};
+use pgfo_api::status::StatusReport;
 use pgfo_config::{Config, PRIORITY_MAX, read_duration};
 use pgfo_core::Nanos;
 use pgfo_events::ListedMember;
@@ -20,12 +21,9 @@ use pgfo_system::control::{Command, Request};
 use pgfo_system::text::closest;
 use serde::de::IgnoredAny;
 use std::io::Write as _;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub(crate) const DEFAULT_LOCATION: &str = "default";
-const RECONNECTS_WITHIN: Duration = Duration::from_secs(5);
-/// A daemon that is not part of the quorum may apply a change this much later than the others.
-const QUIET_FOR: Duration = Duration::from_millis(400);
 
 pub(crate) use pgfo_operations::client::members;
 
@@ -208,7 +206,7 @@ fn changed(args: &MemberArgs, config: &Config, members: Members) -> Result<Membe
         exclusion.end_when_noticed();
     }
     await_votes(config, timeout);
-    // The outcome of a change has no keys, and may predate the reconnections. A daemon of an earlier release may be restarting.
+    // The outcome of a change has no keys, and may predate the reconnections.
     let with_keys = self::members(config).unwrap_or(members);
     let with_key = |listed: Listed| match with_keys.find(&listed.member.name) {
         Some(known) => Listed {
@@ -307,42 +305,18 @@ pub(crate) fn change(
     }
     let command = Command::ChangeMember { member: Box::new(wanted), edition: seen.edition };
     let (IgnoredAny, submission) = submit(config, command, timeout)?;
-    let now: Members = submission.outcome()?;
-    await_reconnected(config, seen, &now);
-    Ok(now)
+    submission.outcome()
 }
 
-/// Waits until the daemons that were connected before a change are connected again, because earlier releases restart for it.
-fn await_reconnected(config: &Config, before: &Members, now: &Members) {
-    let links = |members: &Members| -> Vec<_> {
-        members
-            .members
-            .iter()
-            .map(|m| (m.member.address.clone(), m.member.conninfo.clone(), m.member.removed))
-            .collect()
-    };
-    if links(before) == links(now) || now.find(&config.node.name).is_none() {
-        return;
-    }
-    let mut quiet_since = Instant::now();
-    await_status(config, RECONNECTS_WITHIN, |report| {
-        let mut expected = report.members.iter().filter(|m| before.find(&m.name).is_some_and(|m| m.heard));
-        if expected.any(|m| matches!(m.state, State::NoHeartbeat | State::NoAnswerYet)) {
-            quiet_since = Instant::now();
-        }
-        quiet_since.elapsed() >= QUIET_FOR
-    });
-}
-
-/// Waits until all voters can vote after a change, because the operator's next command may need the votes.
+/// Waits until all voters can vote after a change, because the operator's next command may need the votes. The change is committed
+/// even if the time runs out.
 pub(super) fn await_votes(config: &Config, within: Duration) {
-    await_status(config, within, |report| !report.is_settling());
-}
-
-/// Waits at most `within` for a status. The change is committed even if that status does not come.
-fn await_status(config: &Config, within: Duration, mut is_done: impl FnMut(&StatusReport) -> bool) {
     let _shown_by_status =
-        host::await_report(config, within, |report| is_done(report).then_some(()).ok_or_else(String::new));
+        host::await_report(
+            config,
+            within,
+            |report| if report.settling { Err(String::new()) } else { Ok(()) },
+        );
 }
 
 /// Withdraws the pending change, and waits until the primary has replaced its proposal.
@@ -426,8 +400,7 @@ fn set(member: &mut ListedMember, change: &str) -> Result<(), String> {
 }
 
 fn table(members: &Members) -> String {
-    let mut rows =
-        vec![["member", "role", "address", "location", "votes", "priority", "key", ""].map(str::to_owned)];
+    let mut table = plain_table(["member", "role", "address", "location", "votes", "priority", "key", ""]);
     for Listed { member, heard, registered, key, invitation_expires } in
         members.members.iter().filter(|m| !m.member.removed)
     {
@@ -442,7 +415,7 @@ fn table(members: &Members) -> String {
             (false, true) => "unreachable",
             (false, false) => "has not joined yet",
         };
-        rows.push([
+        table.add_row([
             member.name.clone(),
             role.to_owned(),
             member.address.clone(),
@@ -460,14 +433,7 @@ fn table(members: &Members) -> String {
             state.to_owned(),
         ]);
     }
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..8).map(width).collect();
-    let mut out = String::new();
-    for row in &rows {
-        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
-        out.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
-        out.push('\n');
-    }
+    let mut out = table.trim_fmt() + "\n";
     if let Some(pending) = members.pending_with_remedy() {
         out.push_str(&format!("\n{pending}\n"));
     } else if !members.settled {

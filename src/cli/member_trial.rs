@@ -89,7 +89,7 @@ impl<'a> Trial<'a> {
                 Ok(Tried::Right) => reached = true,
                 Ok(Tried::Wrong(what)) => wrong.push(format!("from {from}, it leads to {what}")),
                 Ok(Tried::Unreachable(why)) => unreached.push(format!("from {from}: {why}")),
-                Err(why @ (CallError::Unreachable | CallError::Unsupported)) => {
+                Err(why @ CallError::Unreachable) => {
                     anstream::eprintln!("pgfo: the {key} was not tried from {from}, because {why}");
                 }
                 Err(why) => unreached.push(format!("from {from}: {why}")),

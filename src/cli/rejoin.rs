@@ -426,8 +426,6 @@ fn primary(config: &Config) -> Result<String, Refusal> {
 fn require_accepted(config: &Config, rebuild: bool) -> Result<Option<String>, Refusal> {
     match call(config, &config.node.name, &MayRejoin { rebuild }, CHECKED_WITHIN)? {
         Ok(no_rewind) => Ok(no_rewind),
-        // The daemon of an earlier release has no such check.
-        Err(CallError::Unsupported) => Ok(None),
         Err(CallError::Refused(why)) => refused(why.to_string()),
         Err(why) => {
             refused(format!("this member's rejoin could not be checked, because {why}; repeat the command"))
@@ -442,10 +440,7 @@ fn primary_in(report: StatusReport) -> Result<String, Refusal> {
     }
     let Some(primary) = report.primary else { return refused("there is no primary to follow") };
     let holds_lease = report.members.iter().any(|m| m.name == *me && m.lease_left_ms.is_some());
-    match primary == *me || holds_lease {
-        true => refused(format!("{me} is the primary")),
-        false => Ok(primary),
-    }
+    if primary == *me || holds_lease { refused(format!("{me} is the primary")) } else { Ok(primary) }
 }
 
 /// Refuses if another process, such as a shell or a backup, uses the data directory. The rejoin would move the data away under

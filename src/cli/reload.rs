@@ -62,16 +62,15 @@ pub fn run(args: &ReloadArgs) -> anyhow::Result<Exit> {
 
 fn reload(args: &ReloadArgs) -> Result<Reloaded, Refusal> {
     let unasked = match load_file(&args.target.config).map(|config| ask(&config, &Request::Reload)) {
-        Ok(Ok(reply)) => return Ok(serde_json::from_value(reply).context("could not read the daemon's reply")?),
+        Ok(Ok(reply)) => {
+            return Ok(serde_json::from_value(reply).context("could not read the daemon's reply")?);
+        }
         Err(why) => Refusal::from(format!("the configuration was not reloaded: {why:#}")),
-        Ok(Err(ClientError::Refused(why))) if why.code == "bad-request" => Refusal {
-            exit: Exit::Unknown,
-            why: "the daemon runs an earlier release, which reloads only on SIGHUP and reports the result only in its log"
-                .to_owned(),
-        },
         Ok(Err(why @ ClientError::NotRunning { .. })) => Refusal {
             exit: Exit::Unreachable,
-            why: format!("{why}; a change of cluster.name or node.run_directory requires a restart of the daemon"),
+            why: format!(
+                "{why}; a change of cluster.name or node.run_directory requires a restart of the daemon"
+            ),
         },
         Ok(Err(why)) => return Err(Refusal::from(&why)),
     };

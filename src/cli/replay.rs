@@ -1,5 +1,5 @@
 //! `pgfo replay`: reads logs, derives every decision again, and prints the events and the verdict. It must never change a log.
-//! It must never call a log identical unless the whole log was read and derived again.
+//! It must never call a log identical unless the whole log was read, and it must count every decision that it did not derive again.
 
 pub(crate) mod args;
 mod differing;

@@ -1,5 +1,6 @@
 //! Determines the width of text output and wraps text to fit. Text is never truncated: it continues on the next line.
 
+use comfy_table::{Row, Table, presets};
 use std::io;
 
 const WIDTH: usize = 80;
@@ -9,6 +10,14 @@ pub(crate) fn width() -> usize {
     let said = std::env::var("COLUMNS").ok().and_then(|columns| columns.parse().ok());
     let seen = || rustix::termios::tcgetwinsize(io::stdout()).ok().map(|size| usize::from(size.ws_col));
     said.filter(|width| *width > 0).or_else(|| seen().filter(|width| *width > 0)).unwrap_or(WIDTH)
+}
+
+/// Returns a table without borders, with two spaces between its columns.
+pub(crate) fn plain_table(header: impl Into<Row>) -> Table {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).set_header(header);
+    table.column_iter_mut().for_each(|column| _ = column.set_padding((0, 2)));
+    table
 }
 
 /// Wraps the text into lines of at most `width` characters. The first line begins with `mark`, and the others are indented by

@@ -8,7 +8,6 @@ use std::io::Write as _;
 
 /// Prints the command's JSON document if there is one. Otherwise prints `success`, unless commits wait.
 pub(super) fn report(seen: &Writable, document: Option<Value>, success: &str) -> std::io::Result<Exit> {
-    seen.warning().into_iter().for_each(|warning| pipe::warn(&warning));
     match (document, &seen.blocked) {
         (Some(mut document), blocked) => {
             if let Some(why) = blocked {

@@ -3,10 +3,11 @@
 //! This module must never run the command, and must only display it in masked form.
 
 use super::conninfo::mask_ranges;
-use std::fmt;
 
 /// A command line for the shell.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug, derive_more::Display)]
+#[debug("CommandLine({:?})", self.masked())]
+#[display("{}", self.masked())]
 pub struct CommandLine(String);
 
 impl CommandLine {
@@ -27,18 +28,6 @@ impl CommandLine {
     /// Returns whether the command contains something that looks like a password.
     pub fn has_secret(&self) -> bool {
         self.masked() != self.0
-    }
-}
-
-impl fmt::Debug for CommandLine {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "CommandLine({:?})", self.masked())
-    }
-}
-
-impl fmt::Display for CommandLine {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.masked())
     }
 }
 

@@ -4,7 +4,6 @@
 //! returns the unmasked text. The module does not interpret the keywords.
 
 use pgfo_postgres::ConnInfo;
-use std::fmt;
 use std::ops::Range;
 use std::path::Path;
 
@@ -12,7 +11,9 @@ use std::path::Path;
 pub const MASK: &str = "********";
 
 /// A libpq connection string: `keyword=value …` or `postgresql://…`.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, derive_more::Debug, derive_more::Display)]
+#[debug("Conninfo({:?})", self.masked())]
+#[display("{}", self.masked())]
 pub struct Conninfo {
     text: String,
     /// The text with which this host connects, if that differs from the one that the members share.
@@ -100,18 +101,6 @@ impl Conninfo {
     /// Returns whether the connection string contains a password.
     pub fn has_secret(&self) -> bool {
         secret_ranges(&self.text).iter().any(|range| !range.is_empty())
-    }
-}
-
-impl fmt::Debug for Conninfo {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Conninfo({:?})", self.masked())
-    }
-}
-
-impl fmt::Display for Conninfo {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.masked())
     }
 }
 

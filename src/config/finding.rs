@@ -54,14 +54,8 @@ impl fmt::Display for Finding {
 pub struct ConfigError(pub Finding);
 
 /// A setting that works, but that the operator should know about. Warnings are shown at startup and by `pgfo daemon --check`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub struct Warning(pub Finding);
-
-impl fmt::Display for Warning {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
 
 /// All errors of one configuration, in file order. The list is never empty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -209,11 +203,7 @@ impl<'a> Findings<'a> {
 
 /// Returns the line and column of byte `offset`. An offset past the end is treated as the end.
 pub(super) fn locate(text: &str, offset: usize) -> LineColumn {
-    let mut offset = offset.min(text.len());
-    while !text.is_char_boundary(offset) {
-        offset -= 1;
-    }
-    let before = &text[..offset];
+    let before = &text[..text.floor_char_boundary(offset)];
     let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
     LineColumn { line: before.matches('\n').count() + 1, column: before[line_start..].chars().count() + 1 }
 }

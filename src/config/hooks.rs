@@ -4,7 +4,7 @@ use super::finding::ConfigFault;
 use super::hook_command::{self, HookCommand};
 use super::reader::{Parse, Section};
 use super::values;
-use pgfo_core::Nanos;
+use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use toml::de::DeValue;

@@ -23,7 +23,7 @@ use super::words::{
     Confirm, FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, RejoinMode, ReplicationMode,
     ReplicationPolicy,
 };
-use pgfo_core::Nanos;
+use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -61,7 +61,7 @@ impl Config {
     fn last_valid(path: &Path) -> Option<(Self, Vec<Warning>)> {
         // A file that was removed is no mistake, and one that cannot be read says nothing about the identity.
         let bytes = limited::read(path).ok()?;
-        let broken = text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
+        let broken = text::decode_lossy(&bytes);
         let copy = last_valid_places(path).iter().find_map(|copy| limited::read_to_string(copy).ok())?;
         Self::load_text(path, &copy).ok().filter(|_| !has_other_identity(&broken, &copy))
     }

@@ -125,7 +125,7 @@ impl Config {
             Err(error) => {
                 let end = error.before.len();
                 let mut findings = Findings::new(path, &error.before);
-                findings.error_at(&(end..end), "", ConfigFault::new(error.problem(), error.remedy()));
+                findings.error_at(&(end..end), "", ConfigFault::new(error.problem, error.remedy));
                 Err(findings.into_errors())
             }
         }
@@ -272,7 +272,7 @@ fn overridden(path: &Path, (config, mut warnings): (Config, Vec<Warning>)) -> (C
 }
 
 /// Parses a duration in the syntax of the configuration file, such as `300ms`.
-pub fn read_duration(text: &str) -> Result<pgfo_core::Nanos, String> {
+pub fn read_duration(text: &str) -> Result<pgfo_replay::Nanos, String> {
     units::parse_duration(text).map_err(|fault| format!("{}: {}", fault.problem, fault.remedy))
 }
 

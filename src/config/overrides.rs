@@ -18,14 +18,9 @@ pub(super) const REPLICATION_KEYS: [&str; 4] =
     ["replication.mode", "replication.standbys", "replication.policy", "replication.confirm"];
 
 /// TOML that may hold a secret.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, derive_more::Debug)]
+#[debug("TomlText")]
 pub struct TomlText(pub String);
-
-impl std::fmt::Debug for TomlText {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("TomlText")
-    }
-}
 
 /// One override. The higher edition wins. Two commands that ran at the same time can have the same edition, and the greater
 /// value wins then.

@@ -31,7 +31,6 @@ pub enum Unit {
     Vip,
     Shadow,
     UnitCheck,
-    Leave,
     Upgrade,
 }
 
@@ -121,7 +120,7 @@ impl Placement {
             (Unit::Vip, _) => "pgfo-vip",
             (Unit::Shadow, _) => "pgfo-shadow",
             (Unit::UnitCheck, _) => "pgfo-unit-check",
-            (Unit::Leave, _) => "pgfo-leave",
+
             (Unit::Upgrade, _) => "pgfo-upgrade",
         };
         format!("{name}{}", self.suffix())

@@ -11,7 +11,7 @@ use super::reader::{Section, is_set};
 use super::schema::Config;
 use super::table::Table;
 use super::{timing, validate};
-use pgfo_core::Nanos;
+use pgfo_replay::Nanos;
 use std::cell::RefCell;
 use toml::de::DeTable;
 

@@ -11,7 +11,7 @@ use super::membership::Membership;
 use super::overrides::{FileChoices, Overrides};
 use super::placement::Placement;
 use super::units::ByteCount;
-use pgfo_core::Nanos;
+use pgfo_replay::Nanos;
 
 /// The whole configuration of one member.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use super::keys::Replication;
 use super::overrides::Override;
 use super::schema::Config;
 use super::words::RejoinMode;
-use pgfo_core::Nanos;
+use pgfo_replay::Nanos;
 
 /// How long the tool that actually manages PostgreSQL may take to promote a standby.
 const OTHERS_TAKE_MAX: Nanos = Nanos::from_millis(3_600_000);

@@ -9,7 +9,7 @@ use super::tags::{Tags, tags_table};
 use super::units::{ByteCount, age_text, duration_text};
 use super::vip::VipAddress;
 use super::words::{Word, word_of};
-use pgfo_core::Nanos;
+use pgfo_replay::Nanos;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 

@@ -2,7 +2,7 @@
 
 use super::reader::{Parse, Section};
 use super::shown::Toml;
-use pgfo_core::Nanos;
+use pgfo_replay::Nanos;
 use toml::de::DeValue;
 
 /// One configuration key.

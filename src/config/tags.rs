@@ -5,7 +5,6 @@ use super::reader::type_name;
 use pgfo_system::text::{closest, invisible};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt;
 use toml::de::DeValue;
 
 /// The tag that takes a standby out of the health checks for replicas.
@@ -30,23 +29,13 @@ const NOT_OBEYED: [(&str, &str); 5] = [
 /// The tags of a member, by name.
 pub type Tags = BTreeMap<String, TagValue>;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A tag's value is displayed as a health check must name it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 #[serde(untagged)]
 pub enum TagValue {
     Boolean(bool),
     Integer(i64),
     Text(String),
-}
-
-/// Writes the value as a health check must name it.
-impl fmt::Display for TagValue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Boolean(value) => value.fmt(f),
-            Self::Integer(value) => value.fmt(f),
-            Self::Text(value) => value.fmt(f),
-        }
-    }
 }
 
 /// Returns the tags as a TOML table.

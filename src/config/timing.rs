@@ -8,7 +8,7 @@ use super::shown::Toml;
 use super::table::{Key, Table, Unset, literal};
 use super::units::duration_text;
 use super::values;
-use pgfo_core::Nanos;
+use pgfo_replay::Nanos;
 
 /// The default lease duration when other timing settings are customized. Those settings may have been chosen for this default
 /// of earlier releases.

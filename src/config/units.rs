@@ -3,8 +3,7 @@
 //! This module must never guess a unit. A number without a unit is an error that lists the units.
 
 use super::finding::{ConfigFault, quote};
-use pgfo_core::Nanos;
-use std::fmt;
+use pgfo_replay::Nanos;
 use std::time::Duration;
 
 /// Maximum accepted duration. A longer one is probably a mistake in the unit. The limit also keeps sums and products of
@@ -12,7 +11,8 @@ use std::time::Duration;
 pub const DURATION_MAX: Nanos = Nanos(24 * 3600 * 1_000_000_000);
 
 /// A number of bytes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display("{}", in_largest_unit(*_0, &SIZE_UNITS))]
 pub struct ByteCount(pub u64);
 
 /// PostgreSQL's units for memory and WAL sizes, largest first. They are 1024-based and case-sensitive.
@@ -29,12 +29,6 @@ const DAY_NANOS: u64 = 24 * 3600 * 1_000_000_000;
 /// The units for formatting ages, largest first.
 const AGE_UNITS: [(&str, u64); 4] =
     [("d", DAY_NANOS), ("h", DAY_NANOS / 24), ("s", 1_000_000_000), ("ns", 1)];
-
-impl fmt::Display for ByteCount {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&in_largest_unit(self.0, &SIZE_UNITS))
-    }
-}
 
 /// Returns the canonical form of a duration, such as `300ms`, which [`parse_duration`] accepts.
 pub(super) fn duration_text(length: Nanos) -> String {

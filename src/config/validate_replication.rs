@@ -5,7 +5,7 @@ use super::keys::{Member, Replication};
 use super::replication::check_synchronous_name;
 use super::schema::Config;
 use super::units::duration_text;
-use pgfo_core::Nanos;
+use pgfo_replay::Nanos;
 
 /// The primary needs up to this many heartbeats to notice a lost standby and to stop waiting for it.
 const HEARTBEATS_PER_LEASE_MIN: u64 = 4;

@@ -5,7 +5,7 @@ use super::keys::Lease;
 use super::schema::Config;
 use super::units::duration_text;
 use super::words::FencingMode;
-use pgfo_core::Nanos;
+use pgfo_replay::Nanos;
 
 /// Remedies suggest durations in multiples of this step.
 const STEP: Nanos = Nanos::from_millis(100);

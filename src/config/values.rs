@@ -10,9 +10,9 @@ use super::preset::Preset;
 use super::reader::type_name;
 use super::units::{self, ByteCount};
 use super::words::{Word, parse_word};
-use pgfo_core::Nanos;
 use pgfo_postgres::rejoin::COPY_RATES;
 use pgfo_postgres::{ConnInfo, ConnInfoError, expand};
+use pgfo_replay::Nanos;
 use pgfo_system::text::invisible;
 use std::net::SocketAddr;
 use std::path::{Component, Path, PathBuf};
@@ -88,7 +88,7 @@ pub(super) fn wait(value: &DeValue<'_>) -> Result<Nanos, ConfigFault> {
 
 pub(super) fn suspension(value: &DeValue<'_>) -> Result<Nanos, ConfigFault> {
     Some(wait(value)?)
-        .filter(|limit| *limit <= pgfo_core::guard::state::ARM_AHEAD_MAX)
+        .filter(|limit| *limit <= pgfo_guard::state::ARM_AHEAD_MAX)
         .ok_or_else(|| ConfigFault::new("a suspension cannot last that long", "write at most \"10m\""))
 }
 

@@ -2,7 +2,6 @@
 
 use super::finding::{ConfigFault, quote};
 use super::values;
-use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 use toml::de::DeValue;
@@ -12,7 +11,8 @@ const ADDRESS_REMEDY: &str = "write an address of the members' subnet that no ho
 const INTERFACE_BYTES_MAX: usize = 15;
 
 /// A unicast address, with the prefix length of its subnet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{ip}/{prefix}")]
 pub struct VipAddress {
     pub ip: IpAddr,
     pub prefix: u8,
@@ -64,12 +64,6 @@ fn number(ip: IpAddr) -> u128 {
 impl Default for VipAddress {
     fn default() -> Self {
         Self { ip: Ipv4Addr::UNSPECIFIED.into(), prefix: 32 }
-    }
-}
-
-impl fmt::Display for VipAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.ip, self.prefix)
     }
 }
 

@@ -20,6 +20,8 @@ pub enum Doubt {
     PrimaryWentBack,
     /// A standby was promoted before the position with which it was elected.
     ShortFork,
+    /// The store was confirming commits, and the election has not compared its position.
+    Confirmed,
     /// A later election is not known to have kept every acknowledged commit.
     Unproven,
 }
@@ -40,7 +42,17 @@ impl MemberView {
         let checked =
             |state: &SyncState| SyncState { lossless_since: self.lossless_since(state), ..state.clone() };
         let state = self.quorum_commit.state.as_deref().map(checked);
-        Ancestry { winner, history: &self.winners.history }.doubt(stored, shared, written, state.as_ref())
+        let doubt = Ancestry { winner, history: &self.winners.history }.doubt(
+            stored,
+            shared,
+            written,
+            state.as_ref(),
+        );
+        if planted(Plant::ListedStoreDropsWal) {
+            return doubt;
+        }
+        // Q3: a proof trusts the primary's data, which may have been restored unnoticed.
+        doubt.or(self.quorum_commit.listed_in.contains(&written).then_some(Doubt::Confirmed))
     }
 }
 

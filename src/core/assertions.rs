@@ -9,7 +9,7 @@ use core::fmt::Arguments;
 use pgfo_events::prelude::*;
 use pgfo_events::{CandidacyKind, Decision, SyncDecision, Term};
 
-/// A decision that breaks an invariant. It indicates a bug in the code that made the decision.
+/// A decision or a state that breaks an invariant. It indicates a bug in the code that produced it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{invariant}: {how}")]
 pub struct Forbidden {
@@ -78,6 +78,28 @@ pub fn assert_allowed(view: &MemberView, decision: &Decision) -> Result<(), Forb
         }
         _ => Ok(()),
     }
+}
+
+/// S13: checks that the parts of a view agree with each other. The rules rely on that without checking it.
+///
+/// # Errors
+/// Returns the first two parts that contradict each other.
+pub fn assert_consistent(view: &MemberView) -> Result<(), Forbidden> {
+    let (tenure, leased) = (view.leadership.tenure, view.leadership.lease.map(|lease| lease.term));
+    rule(tenure == leased, "S13", format_args!("the tenure is {tenure:?}, but the lease is for {leased:?}"))?;
+    let (frozen, highest) = (view.voting.freeze.as_ref().map(|freeze| freeze.term), view.voting.term_frozen);
+    rule(
+        frozen.is_none_or(|term| term <= highest),
+        "S13",
+        format_args!("a freeze promise is above term {highest}, which counts as the highest one"),
+    )?;
+    let is_ordered = view.winners.history.is_sorted_by(|earlier, later| earlier.term < later.term);
+    rule(is_ordered, "S13", format_args!("the winners are not ordered by term"))?;
+    rule(
+        view.unannounced_count() == 0 || view.promotion_ordered().is_some(),
+        "S13",
+        format_args!("an unannounced promotion has no order"),
+    )
 }
 
 fn remembers(view: &MemberView, what: &str, term: Term) -> Result<(), Forbidden> {

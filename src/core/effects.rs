@@ -10,7 +10,7 @@ use pgfo_events::loss::DiscardVerdict;
 use pgfo_events::prelude::*;
 use pgfo_events::{
     Announcement, CandidacyKind, Decision, Event, FenceReason, GuardReport, ListedRoster, Lsn, MemberId,
-    Message, Observation, Record, Settings, SyncDecision, SyncMessage, SyncOrder, Term, rejoin,
+    Message, Observation, Record, Settings, SyncDecision, SyncMessage, SyncOrder, Term, Unelectable, rejoin,
 };
 
 /// A switchover's shutdown must begin within this time. Later, the checks that allowed it may be outdated.
@@ -173,9 +173,16 @@ pub fn urgency(event: &Event) -> Urgency {
     }
 }
 
-const fn observation_urgency(observation: &Observation) -> Urgency {
+fn observation_urgency(observation: &Observation) -> Urgency {
     match observation {
         Observation::ProcessStarted(_) | Observation::UpstreamRecorded { .. } => Urgency::Durable,
+        // I2: this may be the primary's last heartbeat, which a restart must not forget.
+        Observation::MessageReceived { from, message: Message::Heartbeat(heard), .. }
+            if heard.electable == Err(Unelectable::PostgresNotShown)
+                && heard.announced.is_some_and(|winner| winner.primary == *from) =>
+        {
+            Urgency::Durable
+        }
         // L14: a hook starts only after its record is flushed. The orders to the guard do not wait for that.
         Observation::GuardReported(GuardReport::Suspended { .. } | GuardReport::Resumed { .. }) => {
             Urgency::Durable
@@ -198,6 +205,7 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::GuardReported(_)
         | Observation::OperatorRequested(_)
         | Observation::RequestSubmitted { .. }
+        | Observation::RequestSubmittedInTerm { .. }
         | Observation::LogStalled { .. }
         | Observation::LogRecovered
         | Observation::SettingsChanged { .. }

@@ -3,7 +3,7 @@
 
 mod projection;
 
-use crate::{BootNanos, Change, MemberView, Plant, ViewRole, planted};
+use crate::{BootNanos, MemberView, Plant, ViewRole, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     Deadline, Decision, Event, MemberId, Message, Observation, ProbeFailure, ProbeKind, ProbeReport, Record,
@@ -133,23 +133,21 @@ impl EscalationTracker {
 
     /// D1, E21: only its own daemon sees that a former primary is in recovery if it grants no session.
     fn is_reported_in_recovery(&self, target: MemberId) -> bool {
-        self.view.applies(Change::ReportedRecoveryIsDown)
-            && self.view.heartbeat(target).is_some_and(|h| {
-                h.announced.is_some_and(|it| it.term == self.view.announced_term())
-                    && match h.electable {
-                        Err(Unelectable::PostgresNotShown) => false,
-                        // A late answer may be from before the promotion.
-                        Err(Unelectable::Primary | Unelectable::PrimaryNotServing) => h.verdict.is_down(),
-                        _ => true,
-                    }
-                    && h.postgres.is_some_and(|p| p.in_recovery == Some(true))
-            })
+        self.view.heartbeat(target).is_some_and(|h| {
+            h.announced.is_some_and(|it| it.term == self.view.announced_term())
+                && match h.electable {
+                    Err(Unelectable::PostgresNotShown) => false,
+                    // A late answer may be from before the promotion.
+                    Err(Unelectable::Primary | Unelectable::PrimaryNotServing) => h.verdict.is_down(),
+                    _ => true,
+                }
+                && h.postgres.is_some_and(|p| p.in_recovery == Some(true))
+        })
     }
 
     /// L14: returns whether the primary's message says that it lacks only its lease. A suspension explains the failed probes.
     fn can_resume(&self, message: &Message, term: Term) -> bool {
         matches!(message, Message::Heartbeat(h) if h.extensions.can_resume && h.term_seen == term)
-            && self.view.applies(Change::SuspendedPrimaryMayResume)
             && self.view.term_seen() == term
             && !self.is_over()
     }

@@ -19,6 +19,10 @@ pub struct States {
     pub view: MemberView,
     /// The last process start, with the settings currently in force, or `None` if no start was recorded.
     pub start: Option<Box<ProcessStart>>,
+    /// Whether records were folded without the rules of their revision. The daemon may then have had another state, so an audit
+    /// cannot conclude from this one that a decision was wrong.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_inherited: bool,
 }
 
 impl States {
@@ -31,6 +35,7 @@ impl States {
             witness: Witness::new(settings.clone()),
             view: MemberView::new(settings.clone()),
             start: None,
+            is_inherited: false,
         }
     }
 
@@ -43,6 +48,7 @@ impl States {
         fold_batch(&mut self.witness, Actor::Witness.number(), batch, &[]);
         for record in batch {
             self.view.evolve(record);
+            self.is_inherited |= !self.view.revision.has_rules();
             match &record.event {
                 Event::Observed(Observation::ProcessStarted(start)) => self.start = Some(start.clone()),
                 Event::Observed(Observation::SettingsChanged { settings, configuration_digest }) => {

@@ -36,6 +36,7 @@ mod standing;
 mod stored;
 mod switchover;
 mod takeover;
+mod unsent;
 mod voting;
 mod winners;
 
@@ -55,8 +56,8 @@ pub use membership::Membership;
 pub use pauses::Pauses;
 use pgfo_events::prelude::*;
 use pgfo_events::{
-    Announcement, Answer, Capabilities, Capability, Fencing, FlushedMark, Heartbeat, MemberId, PauseId,
-    PostgresState, ProbeReport, ProcessIdentity, Readiness, Refusal, Settings, Term, Verdict,
+    Announcement, Answer, Capabilities, Fencing, FlushedMark, Heartbeat, MemberId, PauseId, PostgresState,
+    ProbeReport, ProcessIdentity, Readiness, Refusal, Settings, Term, Verdict,
 };
 use pgfo_replay::{Seq, WallNanos};
 pub use primary_status::PrimaryStatus;
@@ -129,7 +130,7 @@ pub struct Peer {
     #[serde(rename = "foreseen")]
     pub readiness: Option<Arc<Readiness>>,
     /// When the current connection was made.
-    #[serde(default, skip_serializing_if = "never")]
+    #[serde(default, skip_serializing_if = "crate::layout::is_default")]
     pub connected_at: BootNanos,
     /// The capabilities of the connected process; `None` without a connection, and in logs that do not record them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -147,7 +148,7 @@ pub struct MemberView {
     pub started_at: BootNanos,
     /// How far the log is flushed.
     pub flushed: Seq,
-    /// The revision of the decision code that currently writes the log. Later revisions fold some records differently.
+    /// The revision of the decision code that currently writes the log. It decides which [`Change`]s apply.
     pub revision: Revision,
     pub local: Local,
     /// Peers, in membership order; this member's own entry stays empty.
@@ -179,7 +180,7 @@ impl MemberView {
             now: BootNanos(0),
             started_at: BootNanos(0),
             flushed: Seq(0),
-            revision: Revision::new(0),
+            revision: Revision::CURRENT,
             local: Local::default(),
             peers: vec![Peer::default(); members],
             adoption: Adoption::default(),
@@ -352,15 +353,9 @@ impl MemberView {
         self.revision.applies(change)
     }
 
-    /// M8: returns whether a request states the purpose of its pause. In earlier revisions, the reason stood for it.
-    pub(crate) const fn has_pause_purposes(&self) -> bool {
-        self.applies(Change::PauseStatesPurpose)
-    }
-
     /// Returns whether an instance that this member may have reported as stopped accepts writes before the first adoption.
     pub(crate) fn has_returned_unled(&self) -> bool {
-        self.applies(Change::ReturnBeforeAdoptionIsReported)
-            && self.announced().is_none()
+        self.announced().is_none()
             && self.is_writable()
             && (self.local.started_since_fence || self.is_unidentified())
     }
@@ -379,15 +374,16 @@ impl MemberView {
 
     /// Returns a peer's heartbeat interval, or this member's if that is longer.
     pub fn interval_of(&self, peer: &Peer) -> Nanos {
-        let named = peer.heartbeat.as_ref().filter(|_| self.applies(Change::HeartbeatNamesItsInterval));
-        named.map_or(Nanos(0), |it| it.interval()).max(self.settings.heartbeat_interval)
+        peer.heartbeat
+            .as_ref()
+            .map_or(Nanos(0), |heartbeat| heartbeat.interval())
+            .max(self.settings.heartbeat_interval)
     }
 
     /// Returns the interval as this member's heartbeats name it.
     pub(crate) fn named_interval_ms(&self) -> u32 {
         let own = self.settings.heartbeat_interval;
-        let is_named = self.applies(Change::HeartbeatNamesItsInterval) && own != Heartbeat::USUAL_INTERVAL;
-        if is_named { u32::try_from(own.as_millis()).unwrap_or(u32::MAX) } else { 0 }
+        if own == Heartbeat::USUAL_INTERVAL { 0 } else { u32::try_from(own.as_millis()).unwrap_or(u32::MAX) }
     }
 
     /// Returns whether a heartbeat from a member has arrived since this process started. The heartbeat reports how far that
@@ -403,11 +399,6 @@ impl MemberView {
     /// Returns whether a member's daemon is reachable: it is this daemon, or it is connected.
     pub fn reaches(&self, member: MemberId) -> bool {
         member == self.me() || self.peer(member).is_some_and(|p| p.connected)
-    }
-
-    /// Returns whether a member is connected, and is known not to have this capability.
-    pub fn lacks(&self, member: MemberId, capability: Capability) -> bool {
-        self.peer(member).and_then(|p| p.capabilities).is_some_and(|known| !known.has(capability))
     }
 
     /// Returns the cluster's system identifier, once a primary was announced.
@@ -448,8 +439,4 @@ impl MemberView {
             replayed: answer.and_then(|a| a.replayed),
         })
     }
-}
-
-fn never(at: &BootNanos) -> bool {
-    at.0 == 0
 }

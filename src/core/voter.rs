@@ -146,11 +146,12 @@ impl Voter {
     fn detect_rollback(&self, peer: MemberId, h: &pgfo_events::Heartbeat, out: &mut Vec<Event>) {
         let view = &self.view;
         let Some(mark) = h.heard_flushed.get(usize::from(view.me().0)) else { return };
+        let is_unsent =
+            view.is_unsent(mark.seq) || self.isolation.is_some_and(|period| period.contains(mark.seq));
         let found = !view.membership.forgetful
             && !self.flush_unknown
             && mark.incarnation == view.process.incarnation
-            && (mark.seq > view.flushed
-                || self.isolation.is_some_and(|period| period.contains(mark.seq, view.revision)));
+            && (mark.seq > view.flushed || is_unsent);
         if found || self.renewal_owed {
             out.push(Event::Decided(Decision::RollbackDetected {
                 peer,
@@ -167,7 +168,9 @@ impl ViewRole for Voter {
     }
 
     fn evolve_own(&mut self, record: &Record) {
-        self.isolation = Isolation::after(self.isolation, &self.view, record);
+        if !self.view.applies(Change::IsolationOutlastsCrash) {
+            self.isolation = Isolation::after(self.isolation, &self.view, record);
+        }
         match &record.event {
             Event::Observed(Observation::ProcessStarted(start)) => {
                 self.renewal_owed = self.view.membership.forgetful && start.log == LogFound::Intact;
@@ -201,9 +204,7 @@ impl ViewRole for Voter {
             }
             // E7: another freeze would abort the catch-up, so its report is not overdue while it makes progress.
             Event::Observed(Observation::ProbeCompleted { target, .. })
-                if self.catching_up
-                    && *target == self.view.me()
-                    && self.view.applies(Change::EveryFetchLastsWhileItProgresses) =>
+                if self.catching_up && *target == self.view.me() =>
             {
                 let reached = self.view.answer().map(|answer| (answer.received, answer.replayed));
                 if reached > self.caught_up_to {
@@ -315,12 +316,10 @@ impl Machine for Voter {
             }
             Event::Decided(Decision::VoteRequested(ask)) => self.vote(me, ask, out),
             Event::Decided(Decision::PauseRequested(pause)) => self.agree_to_pause(me, *pause, out),
-            Event::Observed(
-                Observation::OperatorRequested(OperatorRequest::Resume { confirmed: true })
-                | Observation::RequestSubmitted {
-                    command: OperatorRequest::Resume { confirmed: true }, ..
-                },
-            ) => {
+            Event::Observed(observation)
+                if let Some(request) = self.view.request_in(observation)
+                    && request.command == (OperatorRequest::Resume { confirmed: true }) =>
+            {
                 self.declare_pause_over(out);
             }
             Event::Decided(Decision::PauseDeclaredOver(pause)) => self.hear_pause_declared_over(*pause, out),

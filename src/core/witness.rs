@@ -1,14 +1,14 @@
 //! The Witness reports what this member sees. It sends heartbeats, answers pre-votes and passes on information that other
 //! members missed. None of its messages is binding, and it never votes.
 
-use crate::{BootNanos, Change, MemberView, Nanos, ViewRole, earlier_forwarding};
+use crate::{BootNanos, Change, MemberView, Nanos, ViewRole};
 use alloc::sync::Arc;
 use pgfo_events::loss::{Count, LostCommits};
 use pgfo_events::prelude::*;
 use pgfo_events::{
-    Announcement, Capability, Deadline, Decision, Event, FlushedMark, GuardReport, Heartbeat,
-    HeartbeatExtensions, MemberId, Message, NoSwitchover, Observation, OperatorRequest, PreVoteResponse,
-    Record, RequestEnvelope, RequestId, RequestRefusal, Settings, SyncDecision, Verdict,
+    Announcement, Deadline, Decision, Event, FlushedMark, GuardReport, Heartbeat, HeartbeatExtensions,
+    MemberId, Message, NoSwitchover, Observation, OperatorRequest, PreVoteResponse, ProbeReport, Record,
+    RequestEnvelope, RequestId, RequestRefusal, Settings, SyncDecision, Verdict,
 };
 use pgfo_replay::Machine;
 use serde::{Deserialize, Serialize};
@@ -51,7 +51,7 @@ impl Witness {
             term_seen: view.term_seen(),
             roster_number: view.membership.roster.number,
             incarnation: view.process.incarnation,
-            flushed: FlushedMark { incarnation: view.process.incarnation, seq: view.flushed },
+            flushed: FlushedMark { incarnation: view.process.incarnation, seq: view.reported(view.flushed) },
             heard_flushed: view.peers.iter().map(|p| p.flushed).collect(),
             postgres: view.postgres_state(),
             electable: view.electable_in_heartbeat(),
@@ -76,6 +76,7 @@ impl Witness {
                 is_suspended: view.suspended().is_some(),
                 can_resume: view.can_resume(),
                 holds_elections: view.holds_elections(),
+                confirmed_gone: view.confirmed_gone(),
                 known_end: view.known_end(),
                 opened_timelines: view.elected_timelines().to_vec(),
                 interval_ms: view.named_interval_ms(),
@@ -125,11 +126,18 @@ impl Witness {
         }
     }
 
+    /// E7: returns whether this primary has failed to serve, and is being frozen. A candidate fetches the newest timeline only from a
+    /// member whose heartbeat shows a running standby on it, so that heartbeat must precede the response.
+    fn offers_timeline(&self) -> bool {
+        let view = &self.view;
+        let is_freezing = view.voting.freeze.as_ref().is_some_and(|freeze| freeze.outcome.is_none());
+        is_freezing && view.primary() == Some(view.me()) && view.failed_to_serve(view.me())
+    }
+
     /// Forwards a request to its target, or refuses it if the target is unreachable.
     fn forward(&self, request: RequestEnvelope, out: &mut Vec<Event>) {
         let (me, id, member) = (self.view.me(), request.id, request.target);
-        let earlier = !self.view.applies(Change::RequestsAreForwardedUniformly);
-        if !self.view.reaches(member) && !earlier {
+        if !self.view.reaches(member) {
             // `pgfo status` reports a refused switchover.
             if matches!(
                 request.command,
@@ -146,12 +154,8 @@ impl Witness {
         }
         // The operator got an answer based on this member's own state, so the primary must know that state too.
         if matches!(request.command, OperatorRequest::SwitchOver { to, .. } | OperatorRequest::SwitchOverWithDifference { to, .. } if to == Some(me))
-            && self.view.reaches(member)
         {
             out.push(self.heartbeat());
-        }
-        if earlier {
-            return out.extend(earlier_forwarding::decision(&self.view, &request).map(Event::Decided));
         }
         out.push(Event::Decided(Decision::RequestForwarded(Arc::new(request))));
     }
@@ -211,7 +215,6 @@ impl Witness {
         }
         if let Some(state) = &view.quorum_commit.state
             && h.extensions.sync.version < state.version
-            && !view.lacks(from, Capability::QuorumCommit)
         {
             let state = Arc::clone(state);
             out.push(Event::Decided(Decision::QuorumCommit(SyncDecision::Shared { to: from, state })));
@@ -262,8 +265,7 @@ impl Machine for Witness {
             }
             // The end of the fence follows, and causes a heartbeat.
             Event::Observed(Observation::WalEndRead { end: Some(_) })
-                if self.view.applies(Change::WalEndIsSentAfterFence) && self.view.voting.freeze.is_none() => {
-            }
+                if self.view.voting.freeze.is_none() => {}
             // E14: a candidate must receive the end of the WAL before it receives this member's response to its freeze
             // request.
             Event::Observed(Observation::WalEndRead { .. } | Observation::PostgresLeft { .. })
@@ -295,13 +297,8 @@ impl Machine for Witness {
             | Event::Decided(Decision::SwitchoverNeeded { .. }) => {
                 out.push(self.heartbeat());
             }
-            // E7: a candidate fetches the newest timeline only from a member whose heartbeat shows a running standby on it.
-            Event::Decided(Decision::FreezePromised { .. })
-                if self.view.applies(Change::FailedWinnerSendsHeartbeatAtFreeze)
-                    && self.view.primary() == Some(self.view.me())
-                    && self.view.failed_to_serve(self.view.me()) =>
-            {
-                out.push(self.heartbeat());
+            Event::Decided(Decision::FreezePromised { .. }) if self.offers_timeline() => {
+                out.push(self.heartbeat())
             }
             // D5, L14, M12: the primary's lease depends on what these heartbeats say.
             Event::Decided(
@@ -312,6 +309,14 @@ impl Machine for Witness {
             }
             Event::Observed(Observation::ProbeCompleted { .. })
                 if self.view.has_just_found_primary_slow() =>
+            {
+                out.push(self.heartbeat());
+            }
+            Event::Observed(Observation::ProbeCompleted {
+                target, report: ProbeReport::Answered(_), ..
+            }) if *target == self.view.me()
+                && self.offers_timeline()
+                && self.view.applies(Change::FailedWinnerOffersTimelineInTime) =>
             {
                 out.push(self.heartbeat());
             }
@@ -330,7 +335,9 @@ impl Machine for Witness {
                 out.push(Event::Decided(Decision::RejoinReportSent(Arc::clone(report))));
             }
             Event::Observed(
-                submitted @ (Observation::OperatorRequested(_) | Observation::RequestSubmitted { .. }),
+                submitted @ (Observation::OperatorRequested(_)
+                | Observation::RequestSubmitted { .. }
+                | Observation::RequestSubmittedInTerm { .. }),
             ) => match self.view.request_in(submitted) {
                 Some(request) if request.target != self.view.me() => self.forward(request, out),
                 Some(RequestEnvelope { command: OperatorRequest::AcknowledgeLosses(_), .. }) => {

@@ -43,7 +43,7 @@ impl Held {
         }
         if is_own || !call.releases {
             let claim = Claim {
-                operation: call.operation.unwrap_or(Operation::Upgrade { to: None }),
+                operation: call.operation,
                 state: if call.releases { ClaimState::Interrupted } else { ClaimState::Running },
                 member,
                 step: printable(call.step.chars().take(STEP_CHARS_MAX).collect::<String>()),
@@ -74,7 +74,7 @@ impl Claims {
         let (claims, callers) = (this.clone(), calls.clone());
         calls.serve(move |from, call: SetClaim| {
             // K5: a restart is the only long operation that a witness may run.
-            if callers.is_other_witness(from) && call.operation != Some(Operation::RestartAll) {
+            if callers.is_other_witness(from) && call.operation != Operation::RestartAll {
                 return std::future::ready(Err(not_from_witness()));
             }
             claims.publish();
@@ -140,7 +140,7 @@ mod tests {
     fn a_claim_excludes_another_until_it_expires_and_then_shows_the_interruption() {
         let (mut held, begun) = (Held::default(), Instant::now());
         let set = |held: &mut Held, id, releases, seconds| {
-            let (operation, step) = (Some(Operation::RestartAll), "restarting b".to_owned());
+            let (operation, step) = (Operation::RestartAll, "restarting b".to_owned());
             let call = SetClaim { id, releases, operation, step, is_interrupted: false };
             held.set("a".to_owned(), call, begun + Duration::from_secs(seconds))
         };
@@ -153,8 +153,5 @@ mod tests {
         );
         assert!(set(&mut held, 2, false, 5) && !set(&mut held, 1, false, 6) && set(&mut held, 2, true, 6));
         assert_eq!(state(&held, 6), None);
-
-        let of_earlier_release = serde_json::from_str(r#"{"id": 3, "releases": false}"#).unwrap();
-        assert!(held.set("a".to_owned(), of_earlier_release, begun) && !set(&mut held, 4, false, 1));
     }
 }

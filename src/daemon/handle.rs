@@ -3,7 +3,7 @@
 use super::awaited::Awaited;
 use pgfo_actors::{DurableRecords, RecordStream};
 use pgfo_api::assessment::Assessment;
-use pgfo_api::requests::{Receipt, Submitted};
+use pgfo_api::requests::Submitted;
 use pgfo_api::status::StatusReport;
 use pgfo_core::Nanos;
 use pgfo_events::RequestId;
@@ -35,7 +35,6 @@ pub(crate) type Reply<'a, T> = Pin<Box<dyn Future<Output = Result<T, ControlErro
 /// Takes commands. It is a trait for the same reason as [`StatusSource`].
 pub(crate) trait RequestSink {
     fn submit(&self, command: Command, timeout: Nanos) -> Reply<'_, Submitted>;
-    fn submit_once(&self, command: Command) -> Reply<'_, Receipt>;
     fn outcome(&self, id: RequestId) -> Awaited;
 }
 
@@ -81,11 +80,6 @@ impl Daemon {
     /// Returns the refusal if the command fails the checks. Nothing was changed then.
     pub(crate) async fn submit(&self, command: Command, timeout: Nanos) -> Result<Submitted, ControlError> {
         self.requests.submit(command, timeout).await
-    }
-
-    /// Like [`Self::submit`], for a client of an earlier release, which neither awaits an outcome nor expects a repetition.
-    pub(crate) async fn submit_once(&self, command: Command) -> Result<Receipt, ControlError> {
-        self.requests.submit_once(command).await
     }
 
     /// Subscribes to the progress and the outcome of a request.

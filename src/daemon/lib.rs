@@ -29,6 +29,7 @@ mod reports;
 mod requests;
 mod routing;
 pub mod settings;
+mod shadow;
 mod shutdown;
 pub mod startup;
 mod status;

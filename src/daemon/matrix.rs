@@ -78,8 +78,7 @@ async fn ping(calls: &Calls, peers: &Peers, member: MemberId) -> Measurement {
     let started = Instant::now();
     match calls.ask(member, &Ping {}, LINK_TIMEOUT).await {
         // A refusal has made the round trip too.
-        Ok(_) | Err(CallError::Refused(_)) => reached(started),
-        Err(CallError::Unsupported) => Measurement { reachable: true, time_us: None, error: None },
+        Ok(_) | Err(CallError::Refused(_) | CallError::Unsupported) => reached(started),
         Err(CallError::TimedOut) => failed(no_response()),
         Err(CallError::Unreachable) => {
             let why = peers.status(member).and_then(|status| status.last_error);

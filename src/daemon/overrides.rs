@@ -15,7 +15,7 @@ use pgfo_api::overrides::{
 use pgfo_api::stalls::{Stall, StallMargin};
 use pgfo_config::{Config, Overrides, Replication, Trouble, check_synchronous_name};
 use pgfo_core::MemberView;
-use pgfo_events::{Capability, MemberId, SyncObstacle, SyncRule};
+use pgfo_events::{MemberId, SyncObstacle, SyncRule};
 use pgfo_host::credential_files::off_thread;
 use pgfo_host::http_files::HttpFiles;
 use pgfo_postgres::LOWERED_COMMIT;
@@ -50,9 +50,6 @@ pub(crate) fn serve(
     offers: mpsc::Sender<Offered>,
     reports: Reports,
 ) {
-    let is_shadow = config.borrow().shadow;
-    let in_shadow =
-        || ControlError::new("shadow", "a daemon in shadow mode changes nothing", "edit its file");
     let (inspecting, offering) = (calls.clone(), calls.clone());
     calls.serve(move |from, Inspect { proposed }| {
         let is_witness = inspecting.is_other_witness(from);
@@ -60,7 +57,6 @@ pub(crate) fn serve(
         let stalls = reports.stalls_of(view.me());
         async move {
             match proposed {
-                Some(_) if is_shadow => Err(in_shadow()),
                 Some(_) if is_witness => Err(not_from_witness()),
                 Some(proposed) => Ok(preview(&config, &view, &guard, &proposed, &stalls).await),
                 None if is_witness => Ok(inspect(
@@ -75,9 +71,6 @@ pub(crate) fn serve(
     calls.serve(move |from, Offer { overrides }| {
         let (offers, caller) = (offers.clone(), offering.name_of(from));
         async move {
-            if is_shadow {
-                return Err(in_shadow());
-            }
             let (sender, result) = oneshot::channel();
             // If the main loop has ended, the sender is dropped with the offer.
             drop(offers.send((overrides, caller, sender)).await);
@@ -93,7 +86,7 @@ fn inspect(config: &Config, view: &MemberView, stalls: &[Stall]) -> Inspected {
     let has_wal = config.postgres.is_some() || view.settings.keeps_wal();
     Inspected {
         overrides: config.overrides.clone(),
-        settings: Some(MemberSettings {
+        settings: MemberSettings {
             values: config
                 .overrides
                 .settings
@@ -107,7 +100,7 @@ fn inspect(config: &Config, view: &MemberView, stalls: &[Stall]) -> Inspected {
                 .collect(),
             files: BTreeMap::new(),
             keeps_wal: config.active_wal_store().is_some(),
-        }),
+        },
         replication: MemberReplication {
             effective: config.replication,
             file: config.replication_of_file(),
@@ -122,7 +115,7 @@ fn inspect(config: &Config, view: &MemberView, stalls: &[Stall]) -> Inspected {
             lease_ms: config.lease.duration.as_millis(),
             heartbeat_ms: config.heartbeat.interval.as_millis(),
             tolerated_stall_ms: config.tolerated_stall().as_millis(),
-            stalls: Some(StallMargin::all(config, stalls)),
+            stalls: StallMargin::all(config, stalls),
             hiding_keys: config.keys_hiding_preset(),
             conflict: config.preset_conflict().map(|fault| format!("{}; {}", fault.problem, fault.remedy)),
         },
@@ -144,7 +137,7 @@ async fn preview(
     if new.overrides.settings != config.overrides.settings {
         let (old, new) = (config.clone(), new.clone());
         match off_thread(move || check_settings(&old, &new)).await {
-            Ok(files) => inspected.settings.iter_mut().for_each(|settings| settings.files.clone_from(&files)),
+            Ok(files) => inspected.settings.files = files,
             Err(why) => inspected.obstacle = Some(format!("{why:#}")),
         }
     }
@@ -280,9 +273,7 @@ fn in_force(view: &MemberView) -> InForce {
         confirming: names(&mut confirming.into_iter().filter(|member| named.contains(member))),
         is_settled,
         is_paused: view.is_pausing(),
-        unsupported: names(
-            &mut voters().filter(|it| !view.reaches(*it) || view.lacks(*it, Capability::QuorumCommit)),
-        ),
+        unsupported: names(&mut voters().filter(|it| !view.reaches(*it))),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::calls::Calls;
 use pgfo_actors::{POOLER_FILE_REMEDY, Poolers};
-use pgfo_api::call::{Access, Call, CallError};
+use pgfo_api::call::{Access, Call};
 use pgfo_api::switchover::{Check, POOLER_CHECK};
 use pgfo_core::MemberView;
 use pgfo_events::MemberId;
@@ -95,8 +95,7 @@ pub(super) async fn switchover_checks(
         Err(_) if old.is_empty() => Vec::new(),
         Err(why) => {
             let text = format!("could not check whether {name} can redirect the poolers: {why}");
-            let check = if why == CallError::Unsupported { Check::note } else { Check::forbids };
-            vec![check(POOLER_CHECK, text)]
+            vec![Check::forbids(POOLER_CHECK, text)]
         }
     }
 }

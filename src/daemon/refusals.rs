@@ -1,10 +1,10 @@
 //! Words the refusals of `pgfo_operator::check`. Each has a stable code, the reason, and a way out.
 
 use pgfo_config::{Config, members_file};
-use pgfo_core::{LossRisk, MemberView};
+use pgfo_core::{LossRisk, MemberView, Quorum};
 use pgfo_events::{MemberId, NoAdoption, Unelectable};
-use pgfo_operator::{Gap, NoRejoin, Refusal, Unprovable};
-use pgfo_story::{listed, no_adoption, sync_state, unelectable};
+use pgfo_operator::{Gap, NoChange, NoRejoin, Refusal, Unprovable};
+use pgfo_story::{listed, no_adoption, no_switchover, sync_state, unelectable};
 use pgfo_system::control::ControlError;
 use pgfo_system::runbook::Heading;
 
@@ -42,6 +42,11 @@ pub(crate) fn refusal(view: &MemberView, config: &Config, why: Refusal) -> Contr
             "paused",
             format!("the cluster is paused while the daemon of its primary {} is stopped", name(primary)),
             format!("start the daemon of {}; {PRIMARY_IS_GONE}", name(primary)),
+        ),
+        Refusal::UnidentifiedPrimary(primary) => (
+            "unidentified",
+            format!("the primary {} was last heard as unidentified, so it may still accept writes", name(primary)),
+            format!("repair {}; {PRIMARY_IS_GONE}", name(primary)),
         ),
         Refusal::PausedPrimaryUnreachable(primary) => (
             "paused",
@@ -107,11 +112,6 @@ pub(crate) fn refusal(view: &MemberView, config: &Config, why: Refusal) -> Contr
             format!("run the command on {}", name(member)),
         ),
         Refusal::Forced(why) => return of_forced(view, why),
-        Refusal::OlderRelease(member) => (
-            "older-release",
-            format!("{} runs a release that cannot replace the history", name(member)),
-            "upgrade pgfo there first".to_owned(),
-        ),
         Refusal::MayLoseCommits(risk) => (
             MAY_LOSE_COMMITS,
             format!("{me} may lack acknowledged commits: {}", loss_risk(view, risk)),
@@ -132,6 +132,15 @@ pub(crate) fn refusal(view: &MemberView, config: &Config, why: Refusal) -> Contr
             format!("run `pgfo rejoin {} --rebuild`, which keeps the old data", name(member)),
         ),
         Refusal::NoRejoin(member, why) => return no_rejoin(name(member), why),
+        Refusal::NoPrimaryToSwitch => (
+            "no-primary",
+            "cannot switch over, because there is no primary".to_owned(),
+            "`pgfo status` shows why; electing a new primary does not require a switchover".to_owned(),
+        ),
+        Refusal::NoSwitchover(why) => {
+            ("no-switchover", no_switchover(&view.settings, &why), "see `pgfo switchover --dry-run`".to_owned())
+        }
+        Refusal::NoChange(why) => return no_change(why, name),
         Refusal::NoSurvivor => ("no-standby", "no standby is running".to_owned(), "start PostgreSQL on a member of the active location".to_owned()),
     };
     ControlError::new(code, why, remedy)
@@ -169,6 +178,37 @@ fn no_rejoin(name: &str, why: NoRejoin) -> ControlError {
         NoRejoin::Unreachable => (format!("the daemon of {name} is unreachable"), "start that daemon"),
     };
     ControlError::new("no-rejoin", why, remedy)
+}
+
+/// `name` also has to know a member that the change would add.
+pub(crate) fn no_change<'a>(why: NoChange, name: impl Fn(MemberId) -> &'a str) -> ControlError {
+    let (code, why, remedy) = match why {
+        NoChange::NoPrimary => (
+            "no-primary",
+            "a membership change requires a reachable primary, and there is none".to_owned(),
+            "see `pgfo status`",
+        ),
+        NoChange::IsPrimary(member) => {
+            ("is-primary", format!("{} is the primary", name(member)), "run `pgfo switchover` first")
+        }
+        NoChange::Paused => {
+            ("paused", "the cluster is paused".to_owned(), "end the pause with `pgfo resume`")
+        }
+        NoChange::NoQuorum { voters, reachable } => (
+            "no-quorum",
+            format!(
+                "of the {voters} members that would vote, only {reachable} are reachable, and an election requires {}",
+                Quorum { voters }.needed()
+            ),
+            "start the daemons of the unreachable members, or remove their votes first",
+        ),
+        NoChange::NotJoined(member) => (
+            "not-joined",
+            format!("{} would have a vote, but has not joined yet", name(member)),
+            "start pgfo there first; the member joins within seconds",
+        ),
+    };
+    ControlError::new(code, why, remedy)
 }
 
 /// Returns where the acknowledged commits are.

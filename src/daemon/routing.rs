@@ -12,6 +12,7 @@ use pgfo_events::ClientAccess;
 use pgfo_postgres::guard::procs;
 use pgfo_postgres::guard::protocol::{Postmaster, ProcessId};
 use pgfo_system::control::{ClientGone, Replier, Subscriber, SubscriberProblem};
+use pgfo_system::proc::TICK_NANOS;
 use serde_json::json;
 use slog::{Logger, debug};
 use std::collections::BTreeMap;
@@ -19,9 +20,6 @@ use std::path::{Path, PathBuf};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-
-/// The length of the kernel's clock tick, in which it reports when a process started.
-const TICK_NANOS: u64 = 10_000_000;
 
 /// The state of one kind of subscriber.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

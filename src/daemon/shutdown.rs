@@ -19,7 +19,7 @@ pub(crate) fn serve(calls: &Calls, shutdown: &PlannedShutdown, config: watch::Re
         async move {
             let refused = |why: String| ControlError::new("no-checkpoint", why, "see `pgfo status`");
             let local = settings::local(&config).map_err(|why| refused(format!("{why:#}")))?;
-            let (Some(local), Some(postgres), false) = (local, &config.postgres, config.shadow) else {
+            let (Some(local), Some(postgres)) = (local, &config.postgres) else {
                 return Err(refused("this daemon manages no PostgreSQL".to_owned()));
             };
             Ok(shutdown.prepare(&local, &postgres.data_directory, Duration::from_millis(waiting_ms)).await)

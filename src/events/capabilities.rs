@@ -1,40 +1,20 @@
 //! Capabilities are the features of the protocol that a member supports. A member announces them in its handshake.
+//!
+//! A cluster is upgraded member by member, and an unknown enum variant ends the connection. A member of the previous release
+//! therefore receives the nearest variant that it knows.
 
+use super::DataVerdict;
 use super::extension::Field;
+use super::facts::{NoSwitchover, WentOn};
+use super::message::Message;
+use super::request::{OperatorRequest, RequestRefusal};
 use crate::prelude::*;
+use alloc::sync::Arc;
 use serde::{Deserialize, Serialize};
 
-/// A feature of the protocol. Its number is sent and stored, and must never be reused.
+/// A feature of the protocol that the previous release lacks. Its number is sent and stored, and must never be reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Capability {
-    /// Switchovers, the operator's pauses, restarts, rejoins and readiness findings.
-    Maintenance = 0,
-    /// Changes of the member list (M6).
-    MembershipChanges = 1,
-    /// Heartbeats with extensions.
-    Extensions = 2,
-    /// The checks and notices of a planned restart (M8).
-    RestartChecks = 3,
-    /// The list of lost commits (R5).
-    LostCommits = 4,
-    /// The notice that a roster number is taken (M1).
-    RosterNumbers = 5,
-    /// Forced adoptions and replaced histories (O1 to O3).
-    ForcedAdoption = 6,
-    /// The reasons for a refusal that concern a restarting primary (E14), a removal (M9) or a primary that is not serving (I4).
-    DetailedReasons = 7,
-    /// The envelope for the operator's requests, and the answer under a request's ID.
-    Requests = 8,
-    /// Calls between daemons, which bypass the roles and the event log.
-    Calls = 9,
-    /// Quorum commit (Q1 to Q9).
-    QuorumCommit = 10,
-    /// The approval of a voter's clean stop (M12).
-    StopNotices = 11,
-    /// The request of a pause for a restart, and the result of a trial start that only a standby's limits fail (M8).
-    TypedRestarts = 12,
-    /// Passive locations, takeovers, and confirmations from another location (M13, O4, Q15).
-    Locations = 13,
     /// The readiness findings say if the commit guard is not in force.
     CommitGuard = 14,
     /// The refusal of a switchover to a member whose data differs, and the consent to one (G8).
@@ -46,26 +26,10 @@ pub enum Capability {
 pub struct Capabilities(u64);
 
 impl Capabilities {
-    /// The capabilities of release 0.1, which announces none.
-    pub const V0_1: Self = Self(0);
-    /// The capabilities of release 0.2, which announces none.
-    pub const V0_2: Self = Self::V0_1.with(Capability::Maintenance).with(Capability::MembershipChanges);
+    /// The capabilities 0 to 13, which every supported release has. Release 0.6.0 still checks them.
+    pub const BASELINE: Self = Self((1 << 14) - 1);
     /// The capabilities of this release.
-    pub const CURRENT: Self = Self::V0_2
-        .with(Capability::Extensions)
-        .with(Capability::RestartChecks)
-        .with(Capability::LostCommits)
-        .with(Capability::RosterNumbers)
-        .with(Capability::ForcedAdoption)
-        .with(Capability::DetailedReasons)
-        .with(Capability::Requests)
-        .with(Capability::Calls)
-        .with(Capability::QuorumCommit)
-        .with(Capability::StopNotices)
-        .with(Capability::TypedRestarts)
-        .with(Capability::Locations)
-        .with(Capability::CommitGuard)
-        .with(Capability::DataVerdicts);
+    pub const CURRENT: Self = Self::BASELINE.with(Capability::CommitGuard).with(Capability::DataVerdicts);
 
     #[must_use]
     pub const fn with(self, capability: Capability) -> Self {
@@ -80,6 +44,36 @@ impl Capabilities {
     pub const fn includes(self, other: Self) -> bool {
         self.0 & other.0 == other.0
     }
+}
+
+/// Returns `message` in a form that a member with the capabilities `to` can read.
+pub fn for_peer(message: Message, to: Capabilities) -> Message {
+    if to.has(Capability::DataVerdicts) { message } else { without_data_verdicts(message) }
+}
+
+/// Translates a message for a member that knows no differences in data. As the primary, it needs no consent to a switchover (G8).
+fn without_data_verdicts(mut message: Message) -> Message {
+    match &mut message {
+        // That member would record the verdict without acting on it, and a replay of its log would act on it.
+        Message::Heartbeat(heartbeat) if !heartbeat.extensions.data_verdict.is_unrefuted() => {
+            Arc::make_mut(heartbeat).extensions.data_verdict = DataVerdict::Unrefuted;
+        }
+        Message::Request(request) => {
+            if let OperatorRequest::SwitchOverWithDifference { to, drain } = request.command {
+                Arc::make_mut(request).command = OperatorRequest::SwitchOver { to, drain };
+            }
+        }
+        Message::SwitchoverRefused(why @ NoSwitchover::DataDiffers { .. })
+        | Message::SwitchoverGivenUp {
+            why: WentOn::Forbidden(why @ NoSwitchover::DataDiffers { .. }), ..
+        }
+        | Message::RequestAnswered {
+            answer: Err(RequestRefusal::Switchover(why @ NoSwitchover::DataDiffers { .. })),
+            ..
+        } => *why = NoSwitchover::NoOtherStandby,
+        _ => {}
+    }
+    message
 }
 
 impl Field for Capabilities {

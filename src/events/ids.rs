@@ -1,18 +1,15 @@
 //! The newtypes of the protocol: terms, positions and members. They contain no policy beyond their ordering.
 
-use core::fmt;
 use core::str::FromStr;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 /// A number that only increases. At most one member wins an election in a term. Term 0 means that there has been no primary.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
+#[display("{_0}")]
 pub struct Term(pub u64);
-
-impl fmt::Display for Term {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0)
-    }
-}
 
 /// A member's index in the membership, from 0. The members are sorted by name. Names are resolved through the membership, which
 /// the handshake compares.
@@ -20,19 +17,16 @@ impl fmt::Display for Term {
 pub struct MemberId(pub u8);
 
 /// A position in PostgreSQL's WAL, in bytes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
+#[display("{:X}/{:X}", _0 >> 32, _0 & 0xFFFF_FFFF)]
 pub struct Lsn(pub u64);
 
 impl Lsn {
     /// Returns the bytes from `earlier` to `self`, zero if `earlier` is later.
     pub const fn bytes_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
-    }
-}
-
-impl fmt::Display for Lsn {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:X}/{:X}", self.0 >> 32, self.0 & 0xFFFF_FFFF)
     }
 }
 
@@ -53,14 +47,11 @@ impl FromStr for Lsn {
 }
 
 /// A PostgreSQL timeline.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
+#[display("{_0}")]
 pub struct Timeline(pub u32);
-
-impl fmt::Display for Timeline {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0)
-    }
-}
 
 /// PostgreSQL's system identifier, which differs between clusters that were created by different runs of `initdb`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -28,7 +28,6 @@ mod ids;
 pub mod loss;
 mod message;
 mod observation;
-mod older;
 mod older_encodings;
 pub mod planted;
 mod preference;
@@ -41,7 +40,7 @@ mod settings;
 mod sync_policy;
 
 pub use archive::ArchiveAction;
-pub use capabilities::{Capabilities, Capability};
+pub use capabilities::{Capabilities, Capability, for_peer};
 pub use data_verdict::DataVerdict;
 pub use decision::{Decision, NoElection, Placement, PlacementExtensions};
 pub use facts::*;
@@ -52,7 +51,6 @@ pub use message::{
     VoteAsk, VoteExtensions,
 };
 pub use observation::{Deadline, GuardReport, LogFound, Observation, ProcessStart};
-pub use older::for_peer;
 pub use older_encodings::RESTART_REASON;
 pub use preference::Preference;
 pub use quorum_commit::{

@@ -107,6 +107,8 @@ crate::extensions! {
         18 => interval_ms: u32,
         /// The result of comparing the sender's data with the primary's (E22).
         19 => data_verdict: super::DataVerdict,
+        /// The term of the unreachable primary of which the operator has confirmed to the sender that it is gone (I2).
+        20 => confirmed_gone: Term,
     }
 }
 

@@ -364,4 +364,10 @@ pub enum Observation {
         at: Lsn,
         measure: super::ReplayMeasure,
     },
+    /// Like [`Self::RequestSubmitted`], for a command that the operator gave while `term` had the newest known primary (O6).
+    RequestSubmittedInTerm {
+        id: RequestId,
+        command: OperatorRequest,
+        term: Term,
+    },
 }

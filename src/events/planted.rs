@@ -49,6 +49,8 @@ ruled! {
     ConfirmedWithoutScan, "D3", "A dead postmaster is confirmed down, and its lease released, without a scan for its backends.";
     StrangerLeads, "I1", "A PostgreSQL instance may be the primary without being verified as the instance that would be fenced.";
     EmptyScanTellsAll, "I2", "A fence that cannot see the answering PostgreSQL instance counts as complete, and its member's reports are trusted.";
+    UnidentifiedPrimaryForgotten, "I2", "The members forget that their primary is unidentified when its heartbeats stop.";
+    ConfirmationOutlastsTerm, "O6", "The operator's confirmation that a primary is gone also applies to its successor.";
     WritesWithoutLease, "L1", "A primary whose lease has expired is not fenced.";
     LeaseFromReceipt, "L1", "The primary counts a grant from its receipt instead of from the sending of the request.";
     PromiseShortened, "L1", "A shorter request shortens a promise that its holder still relies on.";
@@ -65,6 +67,7 @@ ruled! {
     DeadlineDiesWithGuard, "L6", "A restarted guard has forgotten the deadline of the guard that was killed.";
     StartsUnsealed, "L9", "A former primary starts writable without a lease.";
     TenureOutlivesRelease, "L8", "A member that released its lease keeps requesting a lease for that term, and gets it.";
+    LeaseOutlivesTenure, "L8", "A member that released its lease still counts that lease as its own.";
     ClosedUnderItsLease, "L8", "A lease holder whose candidacy failed gives up votes that its lease still depends on.";
     ReleaseClearsAny, "L8", "A release clears a promise of a later term or number.";
     SupersededUntold, "L8", "A candidacy that is ended by another member's win or freeze does not notify its voters.";
@@ -136,6 +139,8 @@ ruled! {
     ForecastIgnoresQuorum, "V9", "The forecast names a successor although too few voters would remain.";
     ForecastRanksByName, "V9", "The forecast ranks the standbys by their names only.";
     StoreDropsDoubtedWal, "Q9", "A WAL store drops the WAL that a winner lacks, although no proof says that it was never acknowledged.";
+    ListedStoreDropsWal, "Q9", "A WAL store that confirmed commits drops WAL that a proven winner lacks.";
+    PrimaryIgnoresCopies, "Q3", "A former primary reports its position although it hears of a copy that is ahead of it.";
     LateHeartbeatsDelayForever, "L14", "Each late heartbeat of a voter makes a standby wait for its lost primary again.";
     EndBeforeForkCounts, "Q3", "WAL that ends before the fork of its timeline counts as containing that fork.";
     AdoptionFetchesTwin, "E3", "An adoption fetches from another timeline with the ID of its own.";
@@ -190,7 +195,7 @@ ruled! {
     RefusedFreezeHidesCopy, "Q3", "A copy that is ahead of the former primary is ignored if its member refused the freeze.";
     EarlyForkContainsFloor, "Q3", "A later timeline counts as containing the floor although it forked before the floor.";
     FrozenSystemUnchecked, "E2", "A frozen position counts although the data has another system identifier.";
-    FirstFlushHidesRollback, "M7", "A rollback goes unnoticed if the first flush after it passes the position that the peers remember.";
+    FirstFlushHidesRollback, "M7", "A rollback goes unnoticed if the log has passed the position that the peers remember.";
     PromotesRestartedWinner, "E11", "A winner promotes a standby that was restarted after the election.";
     SkippedTimelineBlocks, "Q13", "A timeline that a failed winner skipped blocks later elections.";
     BlipBlamesStandbys, "Q14", "A primary that is cut off for a moment gives up its synchronous standbys.";

@@ -4,6 +4,7 @@
 //! These types are part of the log's format, like those in [`super::facts`].
 
 use crate::prelude::*;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 /// Limits the number of findings that a member sends, because all other members record them.
@@ -22,7 +23,8 @@ pub struct Readiness {
 }
 
 /// One finding of a readiness check.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
+#[display("{what}; {remedy}")]
 pub struct ReadinessFinding {
     /// Whether the finding is only informational, so that a failover would still succeed.
     pub hint: bool,
@@ -68,12 +70,6 @@ pub(super) fn bounded_to(text: &str, bytes_max: usize) -> String {
         line.push('…');
     }
     line
-}
-
-impl core::fmt::Display for ReadinessFinding {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        write!(f, "{}; {}", self.what, self.remedy)
-    }
 }
 
 /// Replaces control characters, which could move a terminal's cursor. Some of the text comes from external sources.

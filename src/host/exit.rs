@@ -87,7 +87,7 @@ impl Exit {
 impl From<Verdict> for Exit {
     fn from(verdict: Verdict) -> Self {
         match verdict {
-            Verdict::Identical => Self::Ok,
+            Verdict::Identical | Verdict::NotDerived => Self::Ok,
             Verdict::Diverged => Self::Degraded,
             Verdict::DivergedFromOtherRevision => Self::OtherRevision,
             Verdict::Unreadable => Self::Unreadable,

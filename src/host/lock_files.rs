@@ -4,8 +4,8 @@
 //! starts just before PostgreSQL, so one of its threads can get the ID that the postmaster had in the previous boot. PostgreSQL
 //! also refuses a lock file whose content did not reach the disk.
 
-use pgfo_system::limited::read_to_string;
 use pgfo_system::os::if_there;
+use pgfo_system::proc;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::fs::FileExt as _;
@@ -88,10 +88,6 @@ fn disown_file(path: &Path) -> io::Result<Option<String>> {
 
 /// Returns whether a thread is known to belong to a process with the name of this one.
 fn is_own_program(thread: u32) -> bool {
-    let name_of = |thread: u32| {
-        let status = read_to_string(format!("/proc/{thread}/status")).ok()?;
-        let process = status.lines().find_map(|line| line.strip_prefix("Tgid:"))?.trim();
-        read_to_string(format!("/proc/{process}/comm")).ok()
-    };
+    let name_of = |thread: u32| proc::name(proc::status(thread).ok()??.tgid).ok();
     name_of(thread).is_some_and(|name| Some(name) == name_of(std::process::id()))
 }

@@ -24,9 +24,10 @@ use std::time::Duration;
 /// Returns an error if the seal cannot be checked or written. PostgreSQL must not start in that case.
 pub fn decided(config: &Config, dry_run: bool) -> anyhow::Result<String> {
     let decision = seal_unless_allowed(config, dry_run)?;
-    let Some(postgres) = config.postgres.as_ref().filter(|_| !dry_run && !config.shadow) else {
+    let Some(postgres) = &config.postgres else { return Ok(decision) };
+    if dry_run {
         return Ok(decision);
-    };
+    }
     // M14. PostgreSQL starts with most configurations anyway, so a failure does not keep it from trying.
     Ok(match pgfo_postgres::hold_limits(&postgres.bin_directory, &postgres.data_directory) {
         Ok(held) if held.is_empty() => decision,
@@ -69,7 +70,6 @@ fn seal_unless_allowed(config: &Config, dry_run: bool) -> anyhow::Result<String>
         return Err(why);
     }
     if !dry_run
-        && !config.shadow
         && let Err(why) = crate::lock_files::disown(data)
             .and_then(|()| crate::lock_files::remove_blank(&postgres.bin_directory, data))
     {
@@ -80,7 +80,6 @@ fn seal_unless_allowed(config: &Config, dry_run: bool) -> anyhow::Result<String>
     }
     // E13. A standby is read-only either way, so a failure does not keep it from starting.
     if !dry_run
-        && !config.shadow
         && data.join(seal::SEAL_FILE).exists()
         && let Err(why) = rejoin::close_archive_for_start(&postgres.bin_directory, data)
     {
@@ -194,7 +193,6 @@ fn ask(config: &Config, marked: bool) -> (bool, String) {
             ),
         ),
         Some(Some("nobody" | "pause")) => (true, why),
-        // A daemon of an older release does not report what allows the start.
         Some(_) if config.fencing.mode == FencingMode::Guard => require_armed_guard(config, why),
         Some(_) => (true, why),
     }

@@ -11,6 +11,7 @@ use pgfo_postgres::guard::protocol::Postmaster;
 use pgfo_system::control::{AsyncRequest, ClientError, ReplyPart, Request, Subscriber, SubscriberProblem};
 use pgfo_system::journal::{self, Priority};
 use pgfo_system::os;
+use pgfo_system::proc;
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -68,8 +69,7 @@ impl LocalRole {
 
     /// L14: a subscriber that has missed the end of a pause knows no end of the lease, and a suspended postmaster does not exit.
     fn may_be_suspended_after_pause(&self) -> bool {
-        let is_active =
-            |it: Postmaster| matches!(os::ProcessStat::read(it.pid), Ok(Some(stat)) if stat.state != 'T');
+        let is_active = |postmaster: Postmaster| matches!(proc::stat(postmaster.pid), Ok(Some(stat)) if stat.state != 'T');
         self.lease().is_some_and(|lease| lease.end == LeaseEnd::Open)
             && !self.check.postmaster().is_some_and(is_active)
     }
@@ -198,9 +198,7 @@ pub async fn keep_reporting(
         let mut current = problems.borrow_and_update().clone();
         let postmaster = role.borrow().unseen_postmaster();
         current.extend(unseen.problem(subscriber, postmaster, Instant::now()));
-        let is_accepted = role.borrow().routing().is_some_and(|it| it.accepts_access);
-        let latest = *access.borrow_and_update();
-        let known = if is_accepted { latest } else { Default::default() };
+        let known = *access.borrow_and_update();
         // The daemon reports a subscriber whose reports do not arrive, and `follow` logs why the daemon is unreachable.
         let sent = tokio::time::timeout(REPORT_INTERVAL, report(control, subscriber, current, known)).await;
         let pause = if matches!(sent, Ok(Ok(()))) { REPORT_INTERVAL } else { REPORT_INTERVAL / 6 };

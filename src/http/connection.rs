@@ -6,7 +6,6 @@ use super::authentication::Credentials;
 use super::response::{self, Body, Response};
 use super::slots::{Slot, Slots};
 use super::source::Source;
-use super::write_timeout::WriteTimeout;
 use super::{pages, read_only, routes};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::{Body as _, Incoming};
@@ -25,6 +24,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::task::yield_now;
 use tokio::time::timeout;
+use tokio_io_timeout::TimeoutWriter;
 use tokio_rustls::TlsAcceptor;
 
 /// The maximum size of a request's header, and of its body.
@@ -69,7 +69,7 @@ pub(super) async fn serve(shared: Rc<Shared>, stream: TcpStream, slot: Rc<Slot>)
     let tls = shared.tls.borrow().clone();
     let serving = async {
         let Some(tls) = tls else {
-            return serve_http(&shared, WriteTimeout::new(stream, CLIENT_TIMEOUT), &slot).await;
+            return serve_http(&shared, with_write_timeout(stream), &slot).await;
         };
         if let Ok(Some(stream)) = timeout(CLIENT_TIMEOUT, Box::pin(handshake(tls, stream))).await {
             Box::pin(serve_http(&shared, stream, &slot)).await;
@@ -91,7 +91,14 @@ async fn handshake(tls: TlsAcceptor, mut stream: TcpStream) -> Option<impl Async
         stream.write_all(NEEDS_TLS).await.ok()?;
         return None;
     }
-    tls.accept(WriteTimeout::new(stream, CLIENT_TIMEOUT)).await.ok()
+    tls.accept(with_write_timeout(stream)).await.ok()
+}
+
+/// Ends a connection whose client has stopped reading. hyper has no timeout for writes.
+fn with_write_timeout(stream: TcpStream) -> impl AsyncRead + AsyncWrite + Unpin {
+    let mut writer = TimeoutWriter::new(stream);
+    writer.set_timeout(Some(CLIENT_TIMEOUT));
+    Box::pin(writer)
 }
 
 async fn serve_http(shared: &Shared, stream: impl AsyncRead + AsyncWrite + Unpin, slot: &Slot) {

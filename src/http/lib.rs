@@ -18,7 +18,6 @@ mod settings;
 mod slots;
 mod source;
 mod timeline_history;
-mod write_timeout;
 
 pub use connection::{CLIENT_TIMEOUT, REQUEST_BYTES_MAX};
 pub use origin::Origin;

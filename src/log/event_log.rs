@@ -12,14 +12,13 @@ use super::open::{Condition, LogOptions, OpenError, STORE_NAME, start};
 use super::packer::Packer;
 use super::shared::{LogShared, LogStats};
 use super::source::FrameStream;
-use super::store::Slot;
-use super::upkeep::{Task, Upkeep, UpkeepError};
+use super::store::{Slot, StoreError};
+use super::upkeep::{Occasion, Task, Upkeep, UpkeepError};
 use super::writer::{Job, Order, QUEUE_BATCHES_MAX, Writer};
 use pgfo_events::Incarnation;
 use pgfo_replay::{Record, Seq, WallNanos};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::fmt;
 use std::future::Future;
 use std::io::Write;
 use std::marker::PhantomData;
@@ -43,35 +42,15 @@ pub enum Durability {
 }
 
 /// A batch that was refused and is returned to the caller.
+#[derive(derive_more::Debug, thiserror::Error)]
 pub enum AppendRefused<E> {
     /// Too many batches are waiting, because the disk is stalled or too slow. Nothing was appended.
-    Full(Vec<Record<E>>),
+    #[error("the event log's queue is full; retry when the disk accepts writes again")]
+    Full(#[debug(skip)] Vec<Record<E>>),
     /// The log's thread has ended.
-    Closed(Vec<Record<E>>),
+    #[error("the event log is closed")]
+    Closed(#[debug(skip)] Vec<Record<E>>),
 }
-
-impl<E> AppendRefused<E> {
-    const fn text(&self) -> &'static str {
-        match self {
-            Self::Full(_) => "the event log's queue is full; retry when the disk accepts writes again",
-            Self::Closed(_) => "the event log is closed",
-        }
-    }
-}
-
-impl<E> fmt::Debug for AppendRefused<E> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.text())
-    }
-}
-
-impl<E> fmt::Display for AppendRefused<E> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.text())
-    }
-}
-
-impl<E> std::error::Error for AppendRefused<E> {}
 
 /// Resolves to the batch's last record once its [`Durability`] is reached. Dropping the receipt does not affect the batch.
 #[derive(Debug)]
@@ -174,13 +153,13 @@ impl<E: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> EventLog<E
         }
     }
 
-    /// Stores a checkpoint with the log, replacing the older of the two most recent ones, and waits until it is durable. This
-    /// function blocks, so call it only where blocking is allowed.
+    /// Stores a checkpoint with the log, and waits until it is durable. This function blocks, so call it only where blocking is
+    /// allowed.
     ///
     /// # Errors
     /// Returns [`UpkeepError`] on failure. The existing checkpoints are then unchanged.
-    pub fn keep_checkpoint(&self, checkpoint: &Checkpoint) -> Result<(), UpkeepError> {
-        self.keep_up(Task::Keep(checkpoint.clone()))
+    pub fn keep_checkpoint(&self, checkpoint: &Checkpoint, occasion: Occasion) -> Result<(), UpkeepError> {
+        self.keep_up(Task::Keep(checkpoint.clone(), occasion))
     }
 
     /// Removes the records up to and including the record of `base`, in one atomic write. `base` becomes the log's initial
@@ -211,18 +190,23 @@ impl<E: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> EventLog<E
 
     /// Returns the stored checkpoints, newest first. Damaged checkpoints, and checkpoints of records that the log does not
     /// hold, are omitted.
-    pub fn checkpoints(&self) -> Result<Vec<Checkpoint>, String> {
-        let read = |slot| self.shared.with_store(|store| store.checkpoint(slot));
-        let mut found = Vec::new();
-        for slot in [Slot::Base, Slot::Even, Slot::Odd] {
-            let checkpoint = read(slot).map_err(|error| error.to_string())?;
-            found.extend(checkpoint.and_then(Result::ok));
-        }
+    pub fn checkpoints(&self) -> Result<Vec<Checkpoint>, StoreError> {
+        self.checkpoints_in(Slot::all())
+    }
+
+    /// Returns the newest checkpoint from which a reader sees each open incident from its beginning.
+    pub fn idle_checkpoint(&self) -> Result<Option<Checkpoint>, StoreError> {
+        Ok(self.checkpoints_in([Slot::Base, Slot::Even, Slot::Odd])?.into_iter().next())
+    }
+
+    /// Returns the states with which core revisions began, newest first.
+    pub fn boundaries(&self) -> Result<Vec<Checkpoint>, StoreError> {
+        self.checkpoints_in(Slot::boundaries())
+    }
+
+    fn checkpoints_in(&self, slots: impl IntoIterator<Item = Slot>) -> Result<Vec<Checkpoint>, StoreError> {
         let header = self.shared.header();
-        found.retain(|c| c.origin == header.origin && c.seq.next() >= header.first);
-        found.sort_by_key(|c| std::cmp::Reverse(c.seq));
-        found.dedup();
-        Ok(found)
+        self.shared.with_store(|store| store.checkpoints(slots, &header))
     }
 
     /// Returns the records after a checkpoint, in order.
@@ -306,7 +290,8 @@ impl<E: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> EventLog<E
         };
         let last = to.map_or(last, |to| to.min(last));
         let extent = Extent { origin: header.origin, incarnation: self.incarnation, last };
-        export(&mut stream, extent, checkpoint.or(base.as_ref()), out)
+        let boundaries = self.boundaries().map_err(|error| ExportError::Unreadable(error.to_string()))?;
+        export(&mut stream, extent, checkpoint.or(base.as_ref()), &boundaries, out)
     }
 
     pub fn stats(&self) -> LogStats {

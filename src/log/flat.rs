@@ -1,9 +1,10 @@
 //! The flat file: a log in one portable file, as the daemon serves it and as incidents are stored. A file lacks its trailer
 //! only if it is truncated.
 //!
-//! The header is magic, version, origin, incarnation, first, last, preceding hash and checksum. From version 2 on, a checkpoint
-//! follows as a length `u32` and the sealed bytes. Each chunk is a length `u32`, a checksum (8 B) and a packed block. The
-//! trailer is a length of 0, the record count `u64`, the last hash and a checksum.
+//! The header is magic, version, origin, incarnation, first, last, preceding hash and checksum. In version 2, a checkpoint
+//! follows as a length `u32` and the sealed bytes. Version 3 has the counts of initial and of boundary checkpoints, as one byte each,
+//! and then those checkpoints. Each chunk is a length `u32`, a checksum (8 B) and a packed block. The trailer is a length of 0, the
+//! record count `u64`, the last hash and a checksum.
 
 use super::chain::Verifier;
 use super::checkpoint::{CHECKPOINT_BYTES_MAX, Checkpoint};
@@ -21,6 +22,8 @@ pub(crate) const FLAT_MAGIC: &[u8; 8] = b"pgfoflat";
 const VERSION_PLAIN: u16 = 1;
 /// A file that begins with a checkpoint.
 const VERSION_CHECKPOINT: u16 = 2;
+/// A file in which a core revision begins.
+const VERSION_BOUNDARIES: u16 = 3;
 const HEADER_BODY_BYTES: usize = 8 + 2 + 4 * 8 + Hash::BYTES;
 pub(crate) const HEADER_BYTES: usize = HEADER_BODY_BYTES + Hash::BYTES;
 const TRAILER_BODY_BYTES: usize = 8 + Hash::BYTES;
@@ -55,21 +58,17 @@ impl FlatHeader {
     }
 
     /// Reads and checks the header at the start of `input`.
-    pub(crate) fn read(input: &mut impl Read) -> io::Result<Result<(Self, FlatBase), String>> {
+    pub(crate) fn read(input: &mut impl Read) -> io::Result<Result<(Self, FlatCheckpoints), String>> {
         let mut bytes = [0; HEADER_BYTES];
-        match input.read_exact(&mut bytes) {
-            Ok(()) => {}
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                return Ok(Err("the file is truncated inside its header".to_string()));
-            }
-            Err(error) => return Err(error),
+        if !read_whole(input, &mut bytes)? {
+            return Ok(Err("the file is truncated inside its header".to_string()));
         }
         let (body, check) = bytes.split_at(HEADER_BODY_BYTES);
         if digest(&[body]).0 != check {
             return Ok(Err("checksum mismatch".to_string()));
         }
         let version = u16::from_le_bytes([body[8], body[9]]);
-        if version != VERSION_PLAIN && version != VERSION_CHECKPOINT {
+        if !(VERSION_PLAIN..=VERSION_BOUNDARIES).contains(&version) {
             return Ok(Err(format!("file version {version} is unknown; use a newer release")));
         }
         let number = |index: usize| {
@@ -90,43 +89,59 @@ impl FlatHeader {
         if !rooted || header.first == Seq(0) || header.last.0 == u64::MAX {
             return Ok(Err("the start of the log does not match its incarnation".to_string()));
         }
-        if version == VERSION_PLAIN {
-            return Ok(Ok((header, None)));
+        Ok(Ok((header, header.read_checkpoints(version, input)?)))
+    }
+
+    fn read_checkpoints(&self, version: u16, input: &mut impl Read) -> io::Result<FlatCheckpoints> {
+        let mut counts = [u8::from(version == VERSION_CHECKPOINT), 0];
+        if version == VERSION_BOUNDARIES && !read_whole(input, &mut counts)? {
+            return Ok(Err(TRUNCATED.to_string()));
         }
-        let base = read_checkpoint(input)?.and_then(|base| {
-            let fits =
-                base.seq.next() == header.first && base.hash == header.before && base.origin == header.origin;
-            if fits {
-                Ok(base)
-            } else {
-                Err("it does not belong to the record before the file's first record".into())
+        let mut checkpoints = Vec::new();
+        for _ in 0..u16::from(counts[0]) + u16::from(counts[1]) {
+            match read_checkpoint(input)? {
+                Ok(checkpoint) => checkpoints.push(checkpoint),
+                Err(why) => return Ok(Err(why)),
             }
-        });
-        Ok(Ok((header, Some(base))))
+        }
+        let boundaries = checkpoints.split_off(counts[0].into());
+        let base = checkpoints.pop();
+        let fits = |base: &Checkpoint| {
+            base.seq.next() == self.first && base.hash == self.before && base.origin == self.origin
+        };
+        if !base.as_ref().is_none_or(fits) {
+            return Ok(Err("it does not belong to the record before the file's first record".into()));
+        }
+        Ok(Ok((base, boundaries)))
     }
 }
 
-/// The checkpoint at the start of a flat file, or the reason why it is invalid. `None` if the file has no checkpoint.
-pub(crate) type FlatBase = Option<Result<Checkpoint, String>>;
+/// The checkpoint with which a flat file begins and its boundary checkpoints, or the reason why one of them is invalid.
+pub(crate) type FlatCheckpoints = Result<(Option<Checkpoint>, Vec<Checkpoint>), String>;
 
-fn read_checkpoint(input: &mut impl Read) -> io::Result<Result<Checkpoint, String>> {
-    let mut whole = |bytes: &mut [u8]| match input.read_exact(bytes) {
+const TRUNCATED: &str = "the file is truncated inside the checkpoint";
+
+/// Fills `bytes`, and returns whether the input was long enough.
+fn read_whole(input: &mut impl Read, bytes: &mut [u8]) -> io::Result<bool> {
+    match input.read_exact(bytes) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
         Err(error) => Err(error),
-    };
+    }
+}
+
+fn read_checkpoint(input: &mut impl Read) -> io::Result<Result<Checkpoint, String>> {
     let mut length = [0; 4];
-    let cut = || Ok(Err("the file is truncated inside the checkpoint".to_string()));
-    if !whole(&mut length)? {
-        return cut();
+    if !read_whole(input, &mut length)? {
+        return Ok(Err(TRUNCATED.to_string()));
     }
     let length = u32::from_le_bytes(length) as usize;
     if length > 2 * CHECKPOINT_BYTES_MAX {
         return Ok(Err(format!("it declares an invalid size of {length} bytes")));
     }
     let mut sealed = vec![0; length];
-    if !whole(&mut sealed)? {
-        return cut();
+    if !read_whole(input, &mut sealed)? {
+        return Ok(Err(TRUNCATED.to_string()));
     }
     Ok(Checkpoint::open(&sealed))
 }
@@ -163,32 +178,38 @@ pub enum ExportError {
     Io(#[from] io::Error),
 }
 
-/// Writes the records of `stream` as a flat file that begins with `base`, if there is one.
+/// Writes the records of `stream` as a flat file that begins with `base`, if there is one. It includes those of the
+/// `boundaries` that precede one of its records.
 pub(crate) fn export(
     stream: &mut FrameStream,
     extent: Extent,
     base: Option<&Checkpoint>,
+    boundaries: &[Checkpoint],
     out: &mut impl Write,
 ) -> Result<Exported, ExportError> {
     let Extent { origin, incarnation, last } = extent;
     let Verifier { next: first, previous: before } = stream.verifier();
     let last = last.max(Seq(first.0 - 1));
     let header = FlatHeader { origin, incarnation, first, last, before };
-    match base {
-        None => out.write_all(&header.encode(VERSION_PLAIN))?,
-        Some(base) if base.seq.next() == first && base.hash == before => {
-            let sealed = base.seal().map_err(ExportError::Unreadable)?;
-            let length = u32::try_from(sealed.len()).map_err(io::Error::other)?;
-            out.write_all(&header.encode(VERSION_CHECKPOINT))?;
-            out.write_all(&length.to_le_bytes())?;
-            out.write_all(&sealed)?;
-        }
-        Some(base) => {
-            return Err(ExportError::Unreadable(format!(
-                "the checkpoint of record {} does not immediately precede record {first}",
-                base.seq
-            )));
-        }
+    if let Some(base) = base.filter(|base| base.seq.next() != first || base.hash != before) {
+        return Err(ExportError::Unreadable(format!(
+            "the checkpoint of record {} does not immediately precede record {first}",
+            base.seq
+        )));
+    }
+    let boundaries: Vec<&Checkpoint> =
+        boundaries.iter().filter(|boundary| (first..last).contains(&boundary.seq)).collect();
+    // Each file has the lowest version that can hold it, so that the members of the previous release can read it.
+    if boundaries.is_empty() {
+        out.write_all(&header.encode(base.map_or(VERSION_PLAIN, |_| VERSION_CHECKPOINT)))?;
+    } else {
+        out.write_all(&header.encode(VERSION_BOUNDARIES))?;
+        out.write_all(&[base.is_some().into(), u8::try_from(boundaries.len()).map_err(io::Error::other)?])?;
+    }
+    for checkpoint in base.into_iter().chain(boundaries) {
+        let sealed = checkpoint.seal().map_err(ExportError::Unreadable)?;
+        out.write_all(&u32::try_from(sealed.len()).map_err(io::Error::other)?.to_le_bytes())?;
+        out.write_all(&sealed)?;
     }
     let mut frames = Vec::with_capacity(CHUNK_RAW_BYTES);
     let mut count = 0;

@@ -8,7 +8,8 @@ use std::fmt;
 /// A SHA-256 hash truncated to 16 bytes. Truncation keeps records small: heartbeats are about 20 bytes, and hashes do not
 /// compress. 128 bits still rule out an accidental match. A longer hash would not help against a forged chain, which is
 /// detected by the head and by the positions that the peers remember.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, derive_more::Debug)]
+#[debug("Hash({self})")]
 pub struct Hash(pub [u8; 16]);
 
 impl Hash {
@@ -24,12 +25,6 @@ impl Hash {
 impl fmt::Display for Hash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-    }
-}
-
-impl fmt::Debug for Hash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Hash({self})")
     }
 }
 

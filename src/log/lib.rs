@@ -45,5 +45,6 @@ pub use open::{Condition, HEAD_NAME, LogOptions, OpenError, STORE_NAME, is_open,
 pub use packer::PackOptions;
 pub use reader::{LogReader, ReadError};
 pub use shared::LogStats;
-pub use upkeep::UpkeepError;
+pub use store::StoreError;
+pub use upkeep::{Occasion, UpkeepError};
 pub use writer::QUEUE_BATCHES_MAX;

@@ -41,13 +41,16 @@ impl Default for LogOptions {
 }
 
 /// The condition in which a log was found.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Condition {
     /// There was no log, so a new one was created.
+    #[display("new")]
     Fresh,
     /// All flushed records are present.
+    #[display("intact")]
     Intact,
     /// Flushed records are missing at the end. The remaining records are kept, and the log continues under a new incarnation.
+    #[display("records {} to {} are missing", last.0 + 1, head.0)]
     TailLost {
         /// The last record that was flushed.
         head: Seq,
@@ -56,30 +59,18 @@ pub enum Condition {
     },
     /// The head was missing or damaged, so records may be missing at the end. Treat this like [`Condition::TailLost`]. The log
     /// continues under a new incarnation.
+    #[display("records after record {} may be missing", last.0)]
     HeadLost {
         /// The last existing record.
         last: Seq,
     },
     /// The log could not be opened, or its chain is broken. It was renamed, and a new log was created.
+    #[display("new; the old log was moved to {}: {why}", path.display())]
     PutAside {
         /// The new location of the old log. An audit can read it there.
         path: PathBuf,
         why: String,
     },
-}
-
-impl std::fmt::Display for Condition {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Fresh => f.write_str("new"),
-            Self::Intact => f.write_str("intact"),
-            Self::TailLost { head, last } => write!(f, "records {} to {} are missing", last.0 + 1, head.0),
-            Self::HeadLost { last } => write!(f, "records after record {} may be missing", last.0),
-            Self::PutAside { path, why } => {
-                write!(f, "new; the old log was moved to {}: {why}", path.display())
-            }
-        }
-    }
 }
 
 /// [`is_open`] holds the lock briefly, which must not prevent a daemon from starting.

@@ -6,13 +6,13 @@ use super::checkpoint::Checkpoint;
 use super::damage::{Damage, DamageKind};
 use super::entry::{Entry, Header};
 use super::evidence::Evidence;
-use super::flat::{ExportError, Exported, Extent, FLAT_MAGIC, FlatFile, FlatHeader, export};
+use super::flat::{ExportError, Exported, Extent, FLAT_MAGIC, FlatCheckpoints, FlatFile, FlatHeader, export};
 use super::hash::Hash;
 use super::head::{Head, HeadFound, read_head};
 use super::open::{HEAD_INSIDE_NAME, HEAD_NAME, STORE_NAME};
 use super::segments::goes_on;
 use super::source::{CopiedStore, EntrySource, FrameStream, Stored};
-use super::store::{Store, StoreError};
+use super::store::{Slot, Store, StoreError};
 use pgfo_events::Incarnation;
 use pgfo_replay::{Record, Seq};
 use serde::de::DeserializeOwned;
@@ -59,6 +59,10 @@ pub struct LogReader<E> {
     first: Seq,
     last_hint: Seq,
     base: Option<Checkpoint>,
+    /// The states with which core revisions began.
+    boundaries: Vec<Checkpoint>,
+    /// The other checkpoints in the store.
+    recent: Vec<Checkpoint>,
     /// `None` for a flat file. It must also be dropped before `_evidence`.
     store: Option<Arc<Store>>,
     _evidence: Option<Evidence>,
@@ -129,14 +133,14 @@ impl<E: DeserializeOwned> LogReader<E> {
         }
         let mut input = BufReader::with_capacity(BUFFER_BYTES, File::open(path).map_err(io_error)?);
         let reader = match FlatHeader::read(&mut input).map_err(io_error)? {
-            Ok((header, base)) => {
+            Ok((header, checkpoints)) => {
                 let at = Verifier { next: header.first, previous: header.before };
                 let mut reader = Self::new(Box::new(FlatFile::new(input, header)), at, End::Trailer);
                 if let Ok(reader) = &mut reader {
                     reader.origin = header.origin;
                     reader.incarnation = header.incarnation;
                     reader.last_hint = header.last;
-                    reader.begin_with(base);
+                    reader.begin_with(checkpoints);
                 }
                 reader
             }
@@ -207,8 +211,12 @@ impl<E: DeserializeOwned> LogReader<E> {
                 .map_or(first, |entry| Seq(first.0.saturating_add(entry.count().max(1) - 1))),
             Ok(None) | Err(_) => Seq(header.first.0 - 1),
         };
-        let base = match store.base(&header) {
-            Ok(base) => base,
+        let stored = store.base(&header).and_then(|base| {
+            let recent = store.checkpoints([Slot::Even, Slot::Odd, Slot::Stop], &header)?;
+            Ok((base, store.checkpoints(Slot::boundaries(), &header)?, recent))
+        });
+        let (base, boundaries, recent) = match stored {
+            Ok(stored) => stored,
             Err(error) => return Self::of_error(error),
         };
         let store = Arc::new(store);
@@ -222,7 +230,8 @@ impl<E: DeserializeOwned> LogReader<E> {
         reader.incarnation = header.origin;
         reader.last_hint = last_hint;
         reader.store = Some(store);
-        reader.begin_with(base);
+        reader.recent = recent;
+        reader.begin_with(base.transpose().map(|base| (base, boundaries)));
         if let End::Head(head) = end {
             reader.incarnation = head.incarnation;
             if head.origin != header.origin {
@@ -232,14 +241,17 @@ impl<E: DeserializeOwned> LogReader<E> {
         Ok(reader)
     }
 
-    fn begin_with(&mut self, base: Option<Result<Checkpoint, String>>) {
-        match base {
-            None => {}
-            Some(Ok(base)) => self.base = Some(base),
-            Some(Err(why)) => {
-                self.damage = Some(Damage { seq: self.first, what: DamageKind::Checkpoint(why) });
-            }
+    fn begin_with(&mut self, checkpoints: FlatCheckpoints) {
+        match checkpoints {
+            Ok(checkpoints) => (self.base, self.boundaries) = checkpoints,
+            Err(why) => self.damage = Some(Damage { seq: self.first, what: DamageKind::Checkpoint(why) }),
         }
+    }
+
+    /// Returns the stored checkpoint of the last record that was read, if it has one.
+    pub fn checkpoint_here(&self) -> Option<&Checkpoint> {
+        let position = self.position()?;
+        self.boundaries.iter().chain(&self.recent).find(|stored| (stored.seq, stored.hash) == position)
     }
 
     /// Returns the initial checkpoint of a log whose oldest records were removed.
@@ -284,6 +296,8 @@ impl<E: DeserializeOwned> LogReader<E> {
             first: at.next,
             last_hint: Seq(at.next.0 - 1),
             base: None,
+            boundaries: Vec::new(),
+            recent: Vec::new(),
             store: None,
             _evidence: None,
             _event: PhantomData,
@@ -337,7 +351,7 @@ impl<E: DeserializeOwned> LogReader<E> {
         let base = self.base.as_ref().filter(|base| base.seq.next() == stream.verifier().next);
         let last = to.map_or(self.last_hint, |to| to.min(self.last_hint));
         let extent = Extent { origin: self.origin, incarnation: self.incarnation, last };
-        export(&mut stream, extent, checkpoint.or(base), out)
+        export(&mut stream, extent, checkpoint.or(base), &self.boundaries, out)
     }
 
     /// Returns the damage, if any, that is implied by the log ending after record `last`.

@@ -8,6 +8,7 @@ use super::catch_panics::catch_panics;
 use super::checkpoint::Checkpoint;
 use super::entry::{Entry, Header};
 use super::hash::Hash;
+use pgfo_core::CORE_REVISION;
 use pgfo_replay::Seq;
 use pgfo_system::wait::Wait;
 use sled::{Batch, Db, IVec, Tree};
@@ -31,7 +32,7 @@ pub(crate) const CACHE_BYTES_DEFAULT: u64 = 1024 * 1024;
 
 /// The reason why a store operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum StoreError {
+pub enum StoreError {
     /// Another process holds sled's lock.
     #[error("the store is in use by another process")]
     Locked,
@@ -93,18 +94,37 @@ pub(crate) struct Store {
 
 /// The place where a checkpoint is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u8)]
 pub(crate) enum Slot {
     /// The initial checkpoint of a log whose oldest records were removed.
-    Base = 1,
-    /// One of the two newest checkpoints, which are written alternately.
-    Even = 2,
-    Odd = 3,
+    Base,
+    /// One of the two newest checkpoints outside an incident, which are written alternately.
+    Even,
+    Odd,
+    /// The last clean stop during an incident.
+    Stop,
+    /// The state with which this core revision began.
+    Boundary(u8),
 }
 
 impl Slot {
     const fn key(self) -> [u8; SIDE_KEY_BYTES] {
-        [0, 0, 0, 0, 0, 0, 0, 0, self as u8]
+        let number = match self {
+            Self::Base => 1,
+            Self::Even => 2,
+            Self::Odd => 3,
+            Self::Stop => 4,
+            Self::Boundary(revision) => revision,
+        };
+        [0, 0, 0, 0, 0, 0, 0, 0, number]
+    }
+
+    /// Returns the slots of all boundaries that this release can find. The first boundary was that of core revision 20.
+    pub(crate) fn boundaries() -> impl Iterator<Item = Self> {
+        (20..=CORE_REVISION as u8).map(Self::Boundary)
+    }
+
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
+        [Self::Base, Self::Even, Self::Odd, Self::Stop].into_iter().chain(Self::boundaries())
     }
 }
 
@@ -254,6 +274,25 @@ impl Store {
         Ok(sealed.map(|sealed| Checkpoint::open(&sealed)))
     }
 
+    /// Returns the checkpoints in `slots`, newest first. Damaged checkpoints, and those of records before `header`, are omitted.
+    pub(crate) fn checkpoints(
+        &self,
+        slots: impl IntoIterator<Item = Slot>,
+        header: &Header,
+    ) -> Result<Vec<Checkpoint>, StoreError> {
+        let mut found = Vec::new();
+        for slot in slots {
+            found.extend(self.checkpoint(slot)?.and_then(Result::ok));
+        }
+        found
+            .retain(|checkpoint| checkpoint.origin == header.origin && checkpoint.seq.next() >= header.first);
+        // The sort is stable, so a boundary precedes another checkpoint of the same record.
+        found.sort_by_key(|checkpoint| checkpoint.seq);
+        found.reverse();
+        found.dedup();
+        Ok(found)
+    }
+
     /// Returns the initial checkpoint of a log that begins at `header`, or `None` if the log has all of its records. An inner
     /// error describes why the checkpoint is invalid.
     pub(crate) fn base(&self, header: &Header) -> Result<Option<Result<Checkpoint, String>>, StoreError> {
@@ -284,6 +323,11 @@ impl Store {
             }
             batch.remove(&key(first));
             less += value.len();
+        }
+        for slot in Slot::boundaries() {
+            if self.checkpoint(slot)?.and_then(Result::ok).is_some_and(|old| old.seq.next() < header.first) {
+                batch.remove(&slot.key());
+            }
         }
         batch.insert(&key(Seq(HEADER_KEY)), header.encode());
         batch.insert(&Slot::Base.key(), sealed);

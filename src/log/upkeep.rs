@@ -5,6 +5,7 @@ use super::checkpoint::Checkpoint;
 use super::entry::Header;
 use super::shared::LogShared;
 use super::store::{Slot, Store, StoreError};
+use pgfo_core::CORE_REVISION;
 use pgfo_replay::Seq;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
@@ -25,11 +26,22 @@ pub enum UpkeepError {
     Store(String),
 }
 
+/// Why a checkpoint is written, which decides how long it is kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Occasion {
+    /// No incident is open. The two newest of these checkpoints are kept.
+    Idle,
+    /// The daemon stops during an incident. Only the newest of these is kept.
+    StopDuringIncident,
+    /// The next record is the first one of this release's core revision. The checkpoint is kept as long as that record.
+    Boundary,
+}
+
 /// A maintenance task.
 pub(crate) enum Task {
     /// Does nothing. The reply shows that everything appended before can be read.
     Show,
-    Keep(Checkpoint),
+    Keep(Checkpoint, Occasion),
     /// Makes the log begin after this checkpoint.
     Cut(Checkpoint),
 }
@@ -51,7 +63,9 @@ impl Upkeep {
     pub(crate) fn run(self, shared: &LogShared, flushed: Seq) -> Result<(), StoreError> {
         let done = match &self.task {
             Task::Show => Ok(Ok(())),
-            Task::Keep(checkpoint) => shared.with_store(|store| keep(store, shared, checkpoint, flushed)),
+            Task::Keep(checkpoint, occasion) => {
+                shared.with_store(|store| keep(store, shared, checkpoint, *occasion, flushed))
+            }
             Task::Cut(base) => shared.with_store(|store| cut(store, shared, base)),
         };
         let (answer, result) = match done {
@@ -72,6 +86,7 @@ fn keep(
     store: &Store,
     shared: &LogShared,
     checkpoint: &Checkpoint,
+    occasion: Occasion,
     flushed: Seq,
 ) -> Result<Result<(), UpkeepError>, StoreError> {
     if checkpoint.origin != shared.header().origin || checkpoint.seq > flushed {
@@ -82,8 +97,13 @@ fn keep(
         Err(why) => return unfit(&why),
     };
     let seq_in = |slot| Ok::<_, StoreError>(store.checkpoint(slot)?.and_then(Result::ok).map(|c| c.seq));
-    let older = if seq_in(Slot::Even)? <= seq_in(Slot::Odd)? { Slot::Even } else { Slot::Odd };
-    store.put_checkpoint(older, &sealed)?;
+    let slot = match occasion {
+        Occasion::Idle if seq_in(Slot::Even)? <= seq_in(Slot::Odd)? => Slot::Even,
+        Occasion::Idle => Slot::Odd,
+        Occasion::StopDuringIncident => Slot::Stop,
+        Occasion::Boundary => Slot::Boundary(CORE_REVISION as u8),
+    };
+    store.put_checkpoint(slot, &sealed)?;
     store.flush()?;
     Ok(Ok(()))
 }

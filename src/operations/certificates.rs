@@ -4,6 +4,7 @@
 use anyhow::{Context, bail, ensure};
 use pgfo_peer::Fingerprint;
 use pgfo_peer::tls::{NAME_SUFFIX, certificate_name};
+use pgfo_system::text::{PEM_REMEDY, decode_lossy};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose, PublicKeyData, SanType, SubjectPublicKeyInfo, date_time_ymd,
@@ -102,7 +103,7 @@ fn sign(
     let remedy = "create a certificate authority with \"pgfo cert ca\", or specify its directory with --ca";
     let ca_pem = read(&ca_crt).context(remedy)?;
     let key_pem = String::from_utf8(read(&ca_key).context(remedy)?)
-        .map_err(|_| anyhow::anyhow!("{} contains no private key", ca_key.display()))?;
+        .map_err(|_| anyhow::anyhow!("{} contains no private key; {PEM_REMEDY}", ca_key.display()))?;
     let signer = KeyPair::from_pem(&key_pem)
         .map_err(|_| anyhow::anyhow!("{} contains no usable private key", ca_key.display()))?;
     let (cluster, ca_expires) = with_certificate(&ca_crt, &ca_pem, |parsed| {
@@ -252,14 +253,14 @@ fn with_certificate<T>(
     let section = x509_parser::pem::Pem::iter_from_buffer(pem)
         .filter_map(Result::ok)
         .find(|section| section.label == "CERTIFICATE")
-        .with_context(|| format!("{} contains no certificate", path.display()))?;
+        .with_context(|| format!("{} contains no certificate; {PEM_REMEDY}", path.display()))?;
     f(&section.parse_x509().with_context(|| format!("{} contains an invalid certificate", path.display()))?)
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
     let bytes =
         pgfo_system::limited::read(path).with_context(|| format!("cannot read {}", path.display()))?;
-    Ok(pgfo_system::text::decode(&bytes).map_or(bytes, String::into_bytes))
+    Ok(decode_lossy(&bytes).into_bytes())
 }
 
 /// Creates the directory, and refuses existing files unless `force` is set.

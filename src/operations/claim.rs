@@ -106,14 +106,8 @@ pub(crate) fn hold<T, E: Failure>(
         return without(work);
     }
     let step = "checking".to_owned();
-    let mut claim = SetClaim {
-        id: rand::random(),
-        releases: false,
-        operation: Some(operation),
-        step,
-        is_interrupted: false,
-    };
-    let done = unless_recovery(take(config, &claim, operation)).map_err(E::from).and_then(|()| {
+    let mut claim = SetClaim { id: rand::random(), releases: false, operation, step, is_interrupted: false };
+    let done = unless_recovery(take(config, &claim)).map_err(E::from).and_then(|()| {
         let ((steps, shown), is_lost) = (channel(), Arc::<AtomicBool>::default());
         let renewing = keep_renewing(config.clone(), claim.clone(), shown, Arc::clone(&is_lost));
         let done = work(&Held { steps: Some(steps), is_lost });
@@ -136,9 +130,10 @@ fn send_to_all(config: &Config, claim: &SetClaim) -> bool {
     concurrently(&members(config), |member| send(config, member, claim)).into_iter().all(|is_own| is_own)
 }
 
-fn take(config: &Config, claim: &SetClaim, operation: Operation) -> Result<(), Refusal> {
-    let wanted = operation.kind();
-    let patience = if operation.is_recovery() { Duration::ZERO } else { SetClaim::LASTS + REPLY_WITHIN };
+fn take(config: &Config, claim: &SetClaim) -> Result<(), Refusal> {
+    let wanted = claim.operation.kind();
+    let patience =
+        if claim.operation.is_recovery() { Duration::ZERO } else { SetClaim::LASTS + REPLY_WITHIN };
     // The claim of a command that was killed expires. In a fixed order, one of two commands gets all members.
     let taken = poll(patience, || {
         let is_own = members(config).iter().all(|member| send(config, member, claim));

@@ -15,6 +15,10 @@ pub enum Action {
         member: MemberId,
         rebuild: bool,
     },
+    /// G1: switches over to this member, or else to the best one.
+    SwitchOver(Option<MemberId>),
+    /// M9: removes a member from the cluster.
+    Remove(MemberId),
     /// O4: makes these locations active without a quorum.
     TakeOver(Vec<String>),
     /// O5: gives up the takeover by these locations.
@@ -80,6 +84,9 @@ impl Action {
             Self::Rejoin { member, rebuild } => {
                 (&["rejoin"], Some(name(member)), vec![("--rebuild", *rebuild)])
             }
+            Self::SwitchOver(None) => (&["switchover"], None, Vec::new()),
+            Self::SwitchOver(Some(member)) => (&["switchover", "--to"], Some(name(member)), Vec::new()),
+            Self::Remove(member) => (&["member", "remove"], Some(name(member)), Vec::new()),
             Self::TakeOver(locations) => (&["location", "takeover"], Some(locations.join(",")), Vec::new()),
             Self::Abandon(locations) => (&["location", "abandon"], Some(locations.join(",")), Vec::new()),
             Self::RejoinLocation(location) => (&["location", "rejoin"], Some(location.clone()), Vec::new()),

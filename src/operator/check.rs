@@ -1,16 +1,18 @@
 //! Accepts or refuses a command. The caller answers each [`Query`], and asks again.
 
 use crate::adoptable::adoptable;
+use crate::member_change::may_remove;
 use crate::members::{
-    active_locations, current, has_other_data, is_apart, is_diverged, is_unidentified, wal_end,
+    active_locations, current, has_other_data, is_apart, is_diverged, is_unidentified, unidentified_primary,
+    wal_end,
 };
-use crate::{Action, Adoption, Facts, Gap, NoRejoin, Purpose, Refusal, successors, survivors};
+use crate::{Action, Adoption, Facts, Gap, NoRejoin, Purpose, Refusal, successors, survivors, switchover};
 use alloc::sync::Arc;
 use alloc::vec;
 use pgfo_core::instances::{is_primary, postgres_of};
 use pgfo_core::{MemberView, Plant, planted};
 use pgfo_events::prelude::*;
-use pgfo_events::{Capability, MemberId, MemberList, NoAdoption, OperatorRequest, Verdict};
+use pgfo_events::{MemberId, MemberList, NoAdoption, OperatorRequest, Verdict};
 
 /// What an accepted command does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +23,10 @@ pub enum Checked {
     Request(Vec<OperatorRequest>),
     /// These members are to rejoin.
     Rejoin(Vec<MemberId>),
+    /// The primary is to switch over to this member.
+    SwitchOver(MemberId),
+    /// The member list is to be committed without this member.
+    Remove(MemberId),
     /// The command continues as this adoption.
     Adopt(Adoption),
     Need(Query),
@@ -58,6 +64,10 @@ pub fn check(
         Action::Rejoin { member, rebuild } => {
             may_rejoin(view, *member, *rebuild).map(|()| Checked::Rejoin(vec![*member]))
         }
+        Action::SwitchOver(named) => switchover::successor(view, facts, *named).map(Checked::SwitchOver),
+        Action::Remove(member) => {
+            may_remove(view, *member).map(|()| Checked::Remove(*member)).map_err(Refusal::NoChange)
+        }
         Action::TakeOver(locations) => take_over(view, facts, Purpose::Takeover, locations),
         Action::Abandon(_) => take_over(view, facts, Purpose::Abandonment, &active_locations(view)),
         Action::RejoinLocation(location) => {
@@ -90,6 +100,7 @@ fn adopt(view: &MemberView, facts: &Facts, answers: &Answers, asked: &Adoption) 
         Some(pause) => return Err(Refusal::PausedByStop(pause.primary)),
         None => {}
     }
+    require_identified(view, asked)?;
     if view.before_rosters() {
         may_be_first(view, facts, member)?;
     }
@@ -193,11 +204,8 @@ fn force(view: &MemberView, answers: &Answers, asked: &Adoption) -> Result<Check
     {
         return Err(Refusal::PausedPrimaryUnreachable(pause.primary));
     }
-    if !removes
-        && let Some(older) =
-            view.settings.others().find(|other| view.lacks(*other, Capability::ForcedAdoption))
-    {
-        return Err(Refusal::OlderRelease(older));
+    if !removes {
+        require_identified(view, asked)?;
     }
     let Some(instances) = answers.instances else { return Ok(Checked::Need(Query::Instances)) };
     instances.map_err(Refusal::Forced)?;
@@ -219,6 +227,16 @@ fn force(view: &MemberView, answers: &Answers, asked: &Adoption) -> Result<Check
     // Resume only after the request above, which keeps the other members from running for election when the pause ends.
     requests.extend(silent_pause.map(|_| OperatorRequest::Resume { confirmed: true }));
     Ok(Checked::Request(requests))
+}
+
+/// I2: no lease ends the writes of an unidentified primary.
+fn require_identified(view: &MemberView, asked: &Adoption) -> Result<(), Refusal> {
+    match unidentified_primary(view) {
+        Some(primary) if primary != asked.member && !asked.is_primary_gone => {
+            Err(Refusal::UnidentifiedPrimary(primary))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn resume(view: &MemberView, is_primary_gone: bool) -> Result<Checked, Refusal> {

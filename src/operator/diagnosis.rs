@@ -3,7 +3,7 @@
 use crate::adoptable::{adoptable, known_end_of};
 use crate::members::{
     ability, active_locations, current, electable, is_apart, is_in_recovery, is_promotable, is_standby,
-    is_unidentified, most_wal, obstacle, streams, working_primary,
+    is_unidentified, most_wal, obstacle, streams, unidentified_primary, working_primary,
 };
 use crate::{Action, Adoption, Facts, Remedy, awaited};
 use alloc::collections::BTreeSet;
@@ -27,6 +27,8 @@ pub enum Problem {
     ElectionsRepeat(u32),
     /// E17: too few logs are registered for any election.
     LogsLost,
+    /// I2: this primary was last heard as unidentified.
+    UnidentifiedPrimary(MemberId),
     /// Only this many voters can vote.
     TooFewVoters(usize),
     /// E14: the best standby lacks much WAL of the former primary.
@@ -53,6 +55,7 @@ impl Problem {
             Self::MemberNeeded(_)
                 | Self::ElectionsRepeat(_)
                 | Self::LogsLost
+                | Self::UnidentifiedPrimary(_)
                 | Self::TooFewVoters(_)
                 | Self::FormerPrimaryAwaited { .. }
                 | Self::NewestTimelineAwaited { .. }
@@ -117,6 +120,9 @@ fn election_obstacles(view: &MemberView, facts: &Facts) -> Vec<Problem> {
     if view.lacks_registered_logs() {
         return [Problem::LogsLost].into();
     }
+    if let Some(primary) = unidentified_primary(view) {
+        return [Problem::UnidentifiedPrimary(primary)].into();
+    }
     awaited(view, facts).map(Problem::MemberNeeded).into_iter().chain(no_winner(view, facts)).collect()
 }
 
@@ -126,14 +132,19 @@ fn no_winner(view: &MemberView, facts: &Facts) -> Option<Problem> {
     if able < view.quorum().needed() {
         return Some(Problem::TooFewVoters(able));
     }
+    let mut candidates = view.settings.ids().filter(|member| is_promotable(view, facts, *member)).peekable();
+    // In manual mode, no election would choose a former primary that runs again, so the operator has to.
+    let is_manual = view.primary().is_some_and(|it| obstacle(view, it) == Some(Unelectable::Manual));
     if let Some((standby, own_end)) = most_wal(view, facts) {
         let restarting = view.restarting_far_ahead(own_end);
+        if restarting.is_none() && is_manual && candidates.peek().is_none() {
+            return Some(Problem::NoCandidate);
+        }
         if let Some((primary, end)) = restarting.or_else(|| view.standby_far_ahead(own_end)) {
             let (bytes, is_restarting) = (end.bytes_since(own_end), restarting.is_some());
             return Some(Problem::FormerPrimaryAwaited { primary, standby, bytes, is_restarting });
         }
     }
-    let mut candidates = view.settings.ids().filter(|member| is_promotable(view, facts, *member)).peekable();
     if candidates.peek().is_none() {
         return Some(Problem::NoCandidate);
     }
@@ -211,7 +222,9 @@ fn remedy(view: &MemberView, facts: &Facts, problem: &Problem) -> Remedy {
         Problem::PausedByStop(primary) if working_primary(view, facts).is_some() => {
             Remedy::default().or_bring_back([*primary])
         }
-        Problem::PausedByStop(primary) => adopt().or_bring_back([*primary]),
+        Problem::PausedByStop(primary) | Problem::UnidentifiedPrimary(primary) => {
+            adopt().or_bring_back([*primary])
+        }
         Problem::OtherData(member) => run(Action::Rejoin { member: *member, rebuild: true }),
         Problem::Diverged(member) => match view.settings.location(*member) {
             Some(own) if view.is_passive(*member) && view.takeover_term().0 > 0 => {

@@ -1,5 +1,6 @@
 //! What a daemon knows apart from its view, as plain data.
 
+use alloc::collections::BTreeMap;
 use pgfo_core::{BootNanos, MemberView};
 use pgfo_events::prelude::*;
 use pgfo_events::{Decision, Event, MemberId, NoElection, Record, SyncDecision};
@@ -19,6 +20,8 @@ pub struct Facts {
     pub ahead: Vec<MemberId>,
     /// The standbys to which the WAL archive has delivered a file.
     pub archive_readers: Vec<MemberId>,
+    /// How many bytes of WAL each candidate of a switchover still has to replay. It is 0 for one that has caught up.
+    pub lags: BTreeMap<MemberId, u64>,
     /// M6: a member whose member list differs from the local one.
     pub other_list: Option<MemberId>,
     /// Whether a candidate is fetching WAL.

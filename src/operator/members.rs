@@ -67,6 +67,14 @@ pub fn is_unidentified(view: &MemberView, member: MemberId) -> bool {
     }
 }
 
+/// I2: returns the primary if a voter has last heard it as unidentified, and therefore elects no successor.
+pub fn unidentified_primary(view: &MemberView) -> Option<MemberId> {
+    let primary = view.primary()?;
+    let refusal = Some(Err(pgfo_events::Refusal::PostgresNotShown { member: primary }));
+    let is_reported = current(view).any(|member| ability(view, member) == refusal);
+    (is_reported || view.unidentified_primary().is_some()).then_some(primary)
+}
+
 /// O3: returns whether a member's data has another system identifier or history than the cluster.
 pub fn has_other_data(view: &MemberView, member: MemberId) -> bool {
     matches!(

@@ -56,7 +56,9 @@ pub fn successors(
     }
     let evidence = view.forecast(ranked.iter().copied().map(copy));
     ranked.sort_by_cached_key(|member| {
-        (Reverse(survivor(view, facts, purpose, *member)), evidence.rank(&copy(*member)))
+        // G8: a measured lag counts before the preferences, but not before the verdict on the data.
+        let lag = facts.lags.get(member).map(|bytes| (view.data_verdict(*member), *bytes));
+        (Reverse(survivor(view, facts, purpose, *member)), lag, evidence.rank(&copy(*member)))
     });
     ranked
 }

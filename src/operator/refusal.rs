@@ -1,8 +1,8 @@
 //! Why a command is refused, and what the operator can do instead. `daemon/refusals.rs` has the words.
 
-use crate::{Action, Adoption};
+use crate::{Action, Adoption, NoChange};
 use pgfo_core::LossRisk;
-use pgfo_events::{Lsn, MemberId, NoAdoption, Timeline};
+use pgfo_events::{Lsn, MemberId, NoAdoption, NoSwitchover, Timeline};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
@@ -19,6 +19,8 @@ pub enum Refusal {
     PausedByStop(MemberId),
     /// M3: the PostgreSQL of this paused primary may still accept writes.
     PausedPrimaryUnreachable(MemberId),
+    /// I2: the same for this primary, which was unidentified.
+    UnidentifiedPrimary(MemberId),
     /// M3: the same, for `pgfo resume`.
     ResumeUnconfirmed(MemberId),
     /// M3: too few voters run to grant a lease after the pause.
@@ -45,8 +47,6 @@ pub enum Refusal {
     NotLocal(MemberId),
     /// O1, O2: the core would refuse the forced adoption.
     Forced(NoAdoption),
-    /// The release of this member cannot replace the history.
-    OlderRelease(MemberId),
     /// Q12: a forced adoption may lose an acknowledged commit.
     MayLoseCommits(LossRisk),
     /// G8: a comparison has found a difference in the data of this member.
@@ -57,6 +57,10 @@ pub enum Refusal {
         member: MemberId,
     },
     NoRejoin(MemberId, NoRejoin),
+    NoPrimaryToSwitch,
+    /// G1, G8: the core would refuse the switchover.
+    NoSwitchover(NoSwitchover),
+    NoChange(NoChange),
     /// O4: no member of the surviving locations runs a standby.
     NoSurvivor,
 }
@@ -89,7 +93,7 @@ impl Refusal {
             _ => return None,
         };
         Some(Action::Adopt(match self {
-            Self::PausedByStop(_) | Self::PausedPrimaryUnreachable(_) => {
+            Self::PausedByStop(_) | Self::PausedPrimaryUnreachable(_) | Self::UnidentifiedPrimary(_) => {
                 Adoption { is_primary_gone: true, ..asked }
             }
             Self::Unprovable(_) | Self::MayLoseCommits(_) => Adoption { accepts_data_loss: true, ..asked },

@@ -82,6 +82,7 @@ fn advise(view: &MemberView, facts: &Facts, mut action: Action) -> Advice {
         Action::Resume { is_primary_gone } => {
             *is_primary_gone || working_primary(view, facts).is_none() && view.binding_sync_state().is_none()
         }
+        Action::SwitchOver(_) | Action::Remove(_) => false,
         Action::Rejoin { .. } | Action::TakeOver(_) | Action::Abandon(_) | Action::RejoinLocation(_) => true,
     };
     Advice { on: host(view, &action), action, can_discard_commits, is_unverified: false, obstacle }
@@ -117,6 +118,6 @@ fn host(view: &MemberView, action: &Action) -> MemberId {
             data_member(&|member| locations.iter().any(|it| view.settings.location(member) == Some(it)))
         }
         Action::Abandon(_) => data_member(&|member| !view.is_passive(member)),
-        Action::RejoinLocation(_) => data_member(&|_| true),
+        Action::RejoinLocation(_) | Action::SwitchOver(_) | Action::Remove(_) => data_member(&|_| true),
     }
 }

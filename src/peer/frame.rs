@@ -158,6 +158,7 @@ mod tests {
     #[tokio::test]
     async fn a_frame_survives_the_round_trip() {
         let frame = encode(&("hello".to_owned(), 7_u64), FRAME_BYTES_MAX).unwrap();
+        assert_eq!(frame, b"\0\0\0\x07\x05hello\x07", "members of other releases read these bytes");
         let body = read(&frame).await.unwrap();
         assert_eq!(decode::<(String, u64)>(&body).unwrap(), ("hello".to_owned(), 7));
     }

@@ -5,20 +5,16 @@
 //! sides have accepted.
 //!
 //! The frames are, in this order: the accepting side's hello, the dialling side's hello and extensions, the accepting side's
-//! extensions, the dialling side's verdict, and the accepting side's verdict. Earlier releases exchange no extensions.
-
-mod older;
+//! extensions, the dialling side's verdict, and the accepting side's verdict.
 
 use crate::frame::{self, FrameError, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::key_list::{Fingerprint, KeyObjection, Presented};
 use crate::keys::Keys;
 use crate::known_members::KnownMembers;
-pub(super) use older::version_string;
 pub use pgfo_core::admission::ProcessNonce;
 use pgfo_events::{BootId, Capabilities, Incarnation, MemberId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
@@ -32,6 +28,12 @@ pub const MAGIC: [u8; 4] = *b"pgfo";
 /// The maximum length of a name in a hello, in bytes. This is the limit of a DNS label, because certificates carry the names.
 pub const NAME_BYTES_MAX: usize = 63;
 
+/// The oldest release with which this one can form a cluster, as its major and minor version.
+const RELEASE_MIN: (u32, u32) = (0, 6);
+
+/// The word after the version in a hello. Release 0.6.0 exchanges the extensions only with a member that sends it.
+const EXTENDED: &str = " ext";
+
 /// The identity that a member sends when a connection begins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
@@ -43,37 +45,35 @@ pub struct Hello {
     pub incarnation: Incarnation,
     pub boot: BootId,
     pub process: ProcessNonce,
-    /// The name and version of the software, such as `pgfo 0.3.0`.
+    /// The name and version of the software, such as `pgfo 0.7.0`.
     pub software: String,
-    /// The extensions are sent in a frame of their own, because earlier releases refuse a longer hello.
+    /// The extensions are sent in a frame of their own, because a member refuses a longer hello.
     #[serde(skip)]
     pub extensions: HelloExtensions,
 }
 
 pgfo_events::extensions! {
-    /// The fields of a hello that were added after release 0.2.
+    /// The fields of a hello that a release may extend.
     pub struct HelloExtensions {
-        /// The announced capabilities. [`Hello::capabilities`] also covers members that announce none.
         1 => capabilities: Capabilities,
         /// Whether the daemon runs in shadow mode.
         2 => shadow: bool,
         /// The digests of the members that the sender knows.
         3 => members: Option<KnownMembers>,
-        /// Whether the daemon applies a new member list without a restart.
+        /// True for every daemon. Release 0.6.0 otherwise expects it to restart for a new member list.
         4 => changes_members_live: bool,
     }
 }
 
 impl Hello {
-    /// Returns the sender's capabilities.
-    pub fn capabilities(&self) -> Capabilities {
-        let announced = self.extensions.capabilities;
-        if announced == Capabilities::default() { older::capabilities_of(&self.software) } else { announced }
-    }
-
-    /// Returns the digests of the members that the sender knows. Release 0.1 does not send them.
-    pub fn members(&self) -> Option<KnownMembers> {
-        self.extensions.members
+    /// Returns whether the sender is a release of pgfo that is too old. The capabilities are the same since release 0.4.0, so only
+    /// the version shows that.
+    fn is_outdated(&self) -> bool {
+        let release = || {
+            let mut numbers = self.software.strip_prefix("pgfo ")?.split('.').map(str::parse::<u32>);
+            Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+        };
+        release().is_some_and(|release| release < RELEASE_MIN)
     }
 
     fn is_bounded(&self) -> bool {
@@ -156,6 +156,13 @@ pub enum Refusal {
     /// The connection was made only to read the configuration, by a host whose daemon does not run yet.
     #[error("the connection only asked for the configuration")]
     ConfigurationRequest,
+    /// The refused member runs a release before [`RELEASE_MIN`].
+    #[error(
+        "\"{name}\" runs {software}, which is too old for this release: upgrade every member to pgfo {}.{}.0 first",
+        RELEASE_MIN.0,
+        RELEASE_MIN.1
+    )]
+    Outdated { name: String, software: String },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -185,17 +192,13 @@ impl Identity {
 }
 
 /// This side's knowledge, against which a hello is checked.
+#[derive(derive_more::Debug)]
+#[debug("Local({me:?})")]
 pub(crate) struct Local {
     pub(crate) hello: Hello,
     pub(crate) me: MemberId,
     pub(crate) names: Vec<String>,
     pub(crate) keys: Arc<Keys>,
-}
-
-impl fmt::Debug for Local {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Local").field("me", &self.me).finish_non_exhaustive()
-    }
 }
 
 /// The handshake did not end with both sides accepting.
@@ -245,7 +248,7 @@ impl Local {
         if hello.extensions.shadow != self.hello.extensions.shadow {
             return Err(Refusal::Shadow);
         }
-        let both = hello.members().zip(self.hello.members());
+        let both = hello.extensions.members.zip(self.hello.extensions.members);
         let agree = both.is_some_and(|(theirs, ours)| theirs.agree_with(ours));
         if hello.membership != self.hello.membership && !agree {
             return Err(Refusal::Membership);
@@ -275,15 +278,14 @@ pub(crate) async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> Result<(MemberId, Hello), HandshakeError> {
     write_hello(stream, &local.hello).await?;
     let mut theirs = read_hello(stream).await?;
-    if let Ok((hello, true)) = &mut theirs {
+    if let Ok(hello) = &mut theirs {
         hello.extensions = read_frame(stream).await?;
         write_frame(stream, &local.hello.extensions).await?;
     }
-    let is_extended = matches!(theirs, Ok((_, true)));
     let ours = judge(theirs, local, identity, None);
     let verdict_in = match &ours {
-        // A peer with another protocol version may not use the same verdict format.
-        Err(Refusal::ProtocolVersion { .. }) => None,
+        // Such a peer may not use the same frames.
+        Err(Refusal::ProtocolVersion { .. } | Refusal::Outdated { .. }) => None,
         _ => Some(read_frame(stream).await?),
     };
     match (&ours, &verdict_in) {
@@ -292,7 +294,7 @@ pub(crate) async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
             return Err(HandshakeError::RefusedByPeer(Refusal::AddressCheck));
         }
         (_, Some(Verdict::Refused(Refusal::InvitationCheck))) => {
-            let mut verdict = readable(&ours, is_extended);
+            let mut verdict = ours;
             if let Identity::Certified(member, key) = *identity {
                 let name = local.name(member);
                 if local.keys.is_removed(&name) {
@@ -321,7 +323,7 @@ pub(crate) async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
             conclude(stream, verdict).await?;
             return Err(HandshakeError::ConfigurationRequested);
         }
-        _ => write_verdict(stream, &readable(&ours, is_extended)).await?,
+        _ => write_verdict(stream, &ours).await?,
     }
     let removed =
         ours.as_ref().ok().map(|(_, hello)| hello.member.clone()).filter(|name| local.keys.is_removed(name));
@@ -355,13 +357,15 @@ pub(crate) async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
     ours.map(|(_, hello)| hello).map_err(HandshakeError::RefusedByUs)
 }
 
-/// Runs the dialling side only far enough to present a key for `purpose`. Returns the other side's refusal.
+/// Runs the dialling side only far enough to present a key for `purpose`. Returns the refusal of either side.
 pub(crate) async fn present<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     hello: &Hello,
     purpose: Refusal,
 ) -> Result<Option<Refusal>, FrameError> {
-    exchange_hellos(stream, hello).await.map(drop)?;
+    if let Err(refusal) = exchange_hellos(stream, hello).await? {
+        return Ok(Some(refusal));
+    }
     write_verdict(stream, &Err::<(), _>(purpose)).await?;
     Ok(match read_frame(stream).await? {
         Verdict::Accepted => None,
@@ -374,7 +378,7 @@ pub(crate) async fn hello_of<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     ours: &Hello,
 ) -> Result<Hello, HandshakeError> {
-    let (hello, _) = exchange_hellos(stream, ours).await?.map_err(HandshakeError::RefusedByUs)?;
+    let hello = exchange_hellos(stream, ours).await?.map_err(HandshakeError::RefusedByUs)?;
     write_verdict(stream, &Err::<(), _>(Refusal::AddressCheck)).await?;
     Ok(hello)
 }
@@ -387,9 +391,8 @@ pub(crate) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     dialled: MemberId,
 ) -> Result<(MemberId, Hello), HandshakeError> {
     let theirs = exchange_hellos(stream, &local.hello).await?;
-    let is_extended = matches!(theirs, Ok((_, true)));
     let ours = judge(theirs, local, identity, Some(dialled));
-    write_verdict(stream, &readable(&ours, is_extended)).await?;
+    write_verdict(stream, &ours).await?;
     // Wait for the verdict even after a refusal, so that the other side reads ours before the connection closes.
     let verdict_in = read_frame(stream).await;
     match (ours, verdict_in) {
@@ -405,31 +408,20 @@ async fn exchange_hellos<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> Result<Received, FrameError> {
     let mut theirs = read_hello(stream).await?;
     write_hello(stream, ours).await?;
-    if let Ok((hello, true)) = &mut theirs {
+    if let Ok(hello) = &mut theirs {
         write_frame(stream, &ours.extensions).await?;
         hello.extensions = read_frame(stream).await?;
     }
     Ok(theirs)
 }
 
-/// Returns the verdict in a form that the other side can read. Releases without extensions know no refusal of a key.
-fn readable(ours: &Judged, is_extended: bool) -> Result<(), Refusal> {
-    match ours {
-        Ok(_) => Ok(()),
-        Err(Refusal::Key { name, key, .. }) if !is_extended => {
-            Err(Refusal::UnknownMember { name: format!("{name} with the key {key}") })
-        }
-        Err(refusal) => Err(refusal.clone()),
-    }
-}
-
-/// A hello and whether its sender offers extensions, or the refusal of another protocol version.
-type Received = Result<(Hello, bool), Refusal>;
+/// A hello, or the refusal of a release with which the handshake cannot continue.
+type Received = Result<Hello, Refusal>;
 
 type Judged = Result<(MemberId, Hello), Refusal>;
 
 fn judge(received: Received, local: &Local, identity: &Identity, dialled: Option<MemberId>) -> Judged {
-    let (hello, _) = received?;
+    let hello = received?;
     local.check(&hello, identity, dialled).map(|id| (id, hello))
 }
 
@@ -439,6 +431,11 @@ fn settle(ours: Judged, theirs: Option<Verdict>) -> Result<(MemberId, Hello), Ha
         Some(Verdict::Refused(refusal)) => Err(HandshakeError::RefusedByPeer(refusal)),
         _ => Ok(accepted),
     }
+}
+
+/// Returns the version string that is sent for `hello`.
+pub(crate) fn version_string(hello: &Hello) -> String {
+    format!("{}{EXTENDED}", hello.software)
 }
 
 async fn write_hello<S: AsyncWrite + Unpin>(stream: &mut S, hello: &Hello) -> Result<(), FrameError> {
@@ -460,12 +457,18 @@ async fn read_hello<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Received, Fr
     if theirs != PROTOCOL_VERSION {
         return Ok(Err(Refusal::ProtocolVersion { ours: PROTOCOL_VERSION, theirs }));
     }
-    let hello: Hello = frame::decode(rest)?;
-    if hello.is_bounded() {
-        Ok(Ok(older::upgrade(hello)))
-    } else {
-        Err(malformed("a name in the hello is too long"))
+    let mut hello: Hello = frame::decode(rest)?;
+    if !hello.is_bounded() {
+        return Err(malformed("a name in the hello is too long"));
     }
+    // Earlier releases append some of their extensions to the version.
+    if let Some(end) = [EXTENDED, ","].iter().find_map(|suffix| hello.software.find(suffix)) {
+        hello.software.truncate(end);
+    }
+    if hello.is_outdated() {
+        return Ok(Err(Refusal::Outdated { name: hello.member, software: hello.software }));
+    }
+    Ok(Ok(hello))
 }
 
 async fn write_verdict<S: AsyncWrite + Unpin, T>(
@@ -501,7 +504,7 @@ async fn write<S: AsyncWrite + Unpin>(stream: &mut S, bytes: &[u8]) -> Result<()
 mod tests {
     use super::*;
 
-    pub(super) fn local(me: u8) -> Local {
+    fn local(me: u8) -> Local {
         let names = vec!["a".to_owned(), "b".to_owned(), "c".to_owned()];
         let hello = Hello {
             cluster: "main".to_owned(),
@@ -510,7 +513,7 @@ mod tests {
             incarnation: Incarnation(1),
             boot: BootId(2),
             process: ProcessNonce(3),
-            software: "pgfo 0.3.0".to_owned(),
+            software: "pgfo 0.7.0".to_owned(),
             extensions: HelloExtensions { capabilities: Capabilities::CURRENT, ..HelloExtensions::default() },
         };
         Local { hello, me: MemberId(me), names, keys: Arc::default() }
@@ -518,11 +521,7 @@ mod tests {
 
     type Outcome = Result<(MemberId, Hello), HandshakeError>;
 
-    pub(super) async fn accept(
-        stream: &mut tokio::io::DuplexStream,
-        local: &Local,
-        identity: &Identity,
-    ) -> Outcome {
+    async fn accept(stream: &mut tokio::io::DuplexStream, local: &Local, identity: &Identity) -> Outcome {
         let greeted = greet(stream, local, identity).await?;
         conclude(stream, Ok(greeted)).await
     }
@@ -559,9 +558,6 @@ mod tests {
         assert!(left.is_ok() && right.is_ok(), "{left:?} {right:?}");
         let (left, _) = shake(with(0, 1, files(7)), with(1, 2, files(8)), Identity::Claimed).await;
         assert_eq!(left.unwrap_err(), HandshakeError::RefusedByUs(Refusal::Membership));
-        // A member of release 0.1 sends no further digests.
-        let (left, _) = shake(with(0, 1, files(7)), local(1), Identity::Claimed).await;
-        assert!(left.is_ok(), "{left:?}");
 
         // Once a command has changed the members, a member that was away learns the new list, unless it started with different
         // voters.
@@ -580,8 +576,54 @@ mod tests {
         later.hello.extensions.members = Some(KnownMembers::new([7; 32], [5; 32], true));
         let sent = later.hello.clone();
         let (left, right) = shake(later, local(1), Identity::Claimed).await;
-        assert_eq!(left.unwrap().1.capabilities(), Capabilities::CURRENT);
+        assert_eq!(left.unwrap().1.extensions.capabilities, Capabilities::CURRENT);
         assert_eq!(right.unwrap().1, sent);
+    }
+
+    /// Returns the hello frame of a member of the cluster `main`, byte for byte as every release writes it.
+    fn first_frame(member: u8, software: &str) -> Vec<u8> {
+        let length = [u8::try_from(software.len()).unwrap()];
+        let parts: [&[u8]; 6] =
+            [b"pgfo\x00\x03\x04main", &[1; 32], &[1, member], &[1, 2, 3], &length, software.as_bytes()];
+        frame::wrap(&parts.concat(), HANDSHAKE_FRAME_BYTES_MAX).unwrap()
+    }
+
+    /// Runs a handshake of member `b` with a member `a` that sends this version string, no extensions, and its acceptance.
+    async fn meet(software: &str, dials: bool) -> Outcome {
+        let (mut theirs, mut ours) = tokio::io::duplex(8192);
+        theirs.write_all(&first_frame(b'a', software)).await.unwrap();
+        write_frame(&mut theirs, &HelloExtensions::default()).await.unwrap();
+        write_frame(&mut theirs, &Verdict::Accepted).await.unwrap();
+        let outcome = if dials {
+            dial(&mut ours, &local(1), &Identity::Claimed, MemberId(0)).await
+        } else {
+            accept(&mut ours, &local(1), &Identity::Claimed).await
+        };
+        let expected = first_frame(b'b', "pgfo 0.7.0 ext");
+        let mut sent = vec![0; expected.len()];
+        tokio::io::AsyncReadExt::read_exact(&mut theirs, &mut sent).await.unwrap();
+        assert_eq!(sent, expected);
+        outcome
+    }
+
+    #[tokio::test]
+    async fn only_a_release_before_0_6_is_refused_with_the_upgrade_step() {
+        const DIGESTS: &str = "members 070707070707-050505050505";
+        for dials in [false, true] {
+            for (version, suffix) in [("0.1.0", ""), ("0.2.0", ", shadow"), ("0.5.0", " ext, shadow")] {
+                let refusal = meet(&format!("pgfo {version}{suffix}"), dials).await.unwrap_err();
+                assert_eq!(
+                    refusal.to_string(),
+                    format!(
+                        "refused: \"a\" runs pgfo {version}, which is too old for this release: upgrade every member to pgfo 0.6.0 first"
+                    )
+                );
+            }
+            for version in ["0.6.0", "0.10.0", "1.0.0"] {
+                let (_, hello) = meet(&format!("pgfo {version} ext, {DIGESTS}"), dials).await.unwrap();
+                assert_eq!(hello.software, format!("pgfo {version}"));
+            }
+        }
     }
 
     #[tokio::test]

@@ -3,28 +3,23 @@
 //! The members exchange their lists and merge them. The result does not depend on the order of the merges, and a retired key
 //! stays retired, so the lists need no quorum.
 
+use derive_more::Display;
 use pgfo_events::Incarnation;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::str::FromStr;
 
 /// The first 128 bits of the SHA-256 digest of a public key in DER format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
 #[serde(into = "String", try_from = "String")]
+#[display("{_0:032x}")]
 pub struct Fingerprint(u128);
 
 impl Fingerprint {
     pub fn of(public_key: &[u8]) -> Self {
         Self(Sha256::digest(public_key).iter().take(16).fold(0, |all, byte| all << 8 | u128::from(*byte)))
-    }
-}
-
-impl fmt::Display for Fingerprint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", self.0)
     }
 }
 

@@ -18,7 +18,6 @@ use crate::{accept, origins, session};
 use pgfo_events::{Capabilities, MemberId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::fmt;
 use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
@@ -188,6 +187,8 @@ pub struct PeerStatus {
 }
 
 /// Sends messages to members; cheap to clone.
+#[derive(derive_more::Debug)]
+#[debug("PeerHandle({:?})", owner.config.me)]
 pub struct PeerHandle<M> {
     owner: Arc<Owner>,
     messages: PhantomData<fn(M)>,
@@ -196,12 +197,6 @@ pub struct PeerHandle<M> {
 impl<M> Clone for PeerHandle<M> {
     fn clone(&self) -> Self {
         Self { owner: Arc::clone(&self.owner), messages: PhantomData }
-    }
-}
-
-impl<M> fmt::Debug for PeerHandle<M> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PeerHandle").field("me", &self.owner.config.me).finish_non_exhaustive()
     }
 }
 
@@ -257,7 +252,7 @@ impl<M> PeerHandle<M> {
         outcome.map_err(|cause| StartError::Listen { address, cause })
     }
 
-    /// Queues a part of a call for `to`, whose release must support calls. Never waits.
+    /// Queues a part of a call for `to`. Never waits.
     pub fn send_call(&self, to: MemberId, call: &CallFrame) -> SendOutcome {
         let Ok(frame) = session::encode_call(call) else { return SendOutcome::NotEncodable };
         let peers = self.owner.shared.peers();
@@ -292,7 +287,7 @@ impl<M> PeerHandle<M> {
     pub fn capabilities(&self, member: MemberId) -> Capabilities {
         let peers = self.owner.shared.peers();
         let hello = peers.get(usize::from(member.0)).and_then(|peer| peer.hello.as_ref());
-        hello.map_or(Capabilities::CURRENT, Hello::capabilities)
+        hello.map_or(Capabilities::CURRENT, |hello| hello.extensions.capabilities)
     }
 
     /// Returns the status of the link to `member`, or `None` if there is no such member.

@@ -104,7 +104,8 @@ fn label(name: &str) -> Result<String, TlsFileError> {
 }
 
 /// Certificates and key, loaded and checked; cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("TlsMaterial(expires at {expires_unix_s:?})")]
 pub struct TlsMaterial {
     pub(crate) connector: TlsConnector,
     pub(crate) acceptor: TlsAcceptor,
@@ -114,12 +115,6 @@ pub struct TlsMaterial {
     is_trusted: bool,
     is_replacing_authority: bool,
     digest: Fingerprint,
-}
-
-impl fmt::Debug for TlsMaterial {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TlsMaterial").field("expires_unix_s", &self.expires_unix_s).finish_non_exhaustive()
-    }
 }
 
 impl TlsMaterial {
@@ -310,7 +305,7 @@ pub fn read(path: &Path) -> Result<Vec<u8>, TlsFileError> {
     }
     let bytes = pgfo_system::limited::read(path).map_err(read_error)?;
     // The text around the PEM sections may be in any encoding.
-    Ok(pgfo_system::text::decode(&bytes).map_or(bytes, String::into_bytes))
+    Ok(pgfo_system::text::decode_lossy(&bytes).into_bytes())
 }
 
 fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {

@@ -76,7 +76,7 @@ impl Visitor<'_> {
     /// its text, if it has one.
     ///
     /// # Errors
-    /// Returns an error if the member did not judge the key, for example because it is unreachable or runs an earlier release.
+    /// Returns an error if the member did not judge the key, for example because it is unreachable.
     pub async fn redeem(
         &self,
         member: &str,
@@ -90,7 +90,7 @@ impl Visitor<'_> {
         })
     }
 
-    /// Returns the reply of `member` at `address` to a request for its configuration. An earlier release closes the connection.
+    /// Returns the reply of `member` at `address` to a request for its configuration.
     pub async fn read_configuration(&self, member: &str, address: &str) -> anyhow::Result<Vec<u8>> {
         let (mut stream, refusal) = self.present((member, address), Refusal::ConfigurationRequest).await?;
         refusal.map_or(Ok(()), Err)?;

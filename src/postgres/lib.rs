@@ -44,7 +44,7 @@ pub use connection::outcome::{OperationError, Outcome};
 pub use conninfo::protection::Protection;
 pub use conninfo::{ConnInfo, ConnInfoError, Environment, Host, SslMode, VERIFYING, with_password};
 pub use control::checkpoint::{Checkpoint, CheckpointError, checkpoint};
-pub use control::pg_ctl::{ControlError, PgCtl, PgCtlCommands, START_LOG, STARTED_BY_PGFO, StopMode};
+pub use control::pg_ctl::{ControlError, PgCtl, PgCtlCommands, START_LOG, STARTED_BY_PGFO};
 pub use control::restart::{Run, current_run, has_lost_shared_memory, wal_position};
 pub use control::shutdown::{Shutdown, ShutdownLimits};
 pub use failover::before_adoption::{BeforeAdoption, before_adoption};
@@ -74,8 +74,7 @@ pub use processes::cpu_priority::renice_if_overloaded;
 pub use processes::death_watch::{DeathWatch, Receiver};
 pub use processes::leftovers::{EMPTY_SCANS_MIN, Sweep, confirm_gone, kill_leftovers};
 pub use processes::process::{
-    LiveProcess, Postmaster, PostmasterError, ProcessState, ScanError, lock_file_time, postmaster_pid,
-    processes_in, scan,
+    LiveProcess, Postmaster, PostmasterError, ScanError, lock_file_time, postmaster_pid, processes_in, scan,
 };
 pub use processes::remains::{Remains, unit_of};
 pub use readiness::rejected_line;
@@ -92,7 +91,7 @@ pub use replication::member_slots::{
 };
 pub use replication::receivers::BEHIND_BYTES_MAX;
 pub use replication::removed_wal::removed_wal;
-pub use replication::replay_delay::replay_delay;
+
 pub use replication::replay_progress::{OBSERVED_MAX, REPLAY_QUICK, ReplayProgress, replay_progress};
 pub use replication::slot_sync::{AWAITED_SLOTS, AWAITS_STANDBY, SLOT_SYNC_MARKER, SlotReceiver, SlotSync};
 pub use replication::standby_name::{Naming, receiver_name};

@@ -17,8 +17,8 @@ use crate::session::statements::{
     NAMING, PROMOTION, RECOVERY_TARGET, SLOT_NAME, UPSTREAM_IS_FIXED, UPSTREAM_NAMES, UPSTREAM_SETTINGS,
     WHILE_PAUSED,
 };
-use pgfo_core::Nanos;
 use pgfo_events::{Lsn, Timeline};
+use pgfo_replay::Nanos;
 use pgfo_system::raw_text;
 use pgfo_system::wait::{Expired, Wait};
 use std::future::poll_fn;
@@ -246,14 +246,6 @@ impl Session {
     /// Returns whether the session is open and answers. A session that is silent is closed.
     pub async fn responds(&mut self, deadline: Instant) -> bool {
         self.is_open() && (self.execute("", deadline).await.is_ok() || self.is_open())
-    }
-
-    /// Waits until the session is lost. Without a session, this function waits forever.
-    pub async fn lost(&self) -> LinkError {
-        match &self.link {
-            Some(link) => link.closed().await,
-            None => std::future::pending().await,
-        }
     }
 
     /// Returns a future that completes when the current connection has ended, or immediately if no connection is open.

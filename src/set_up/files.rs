@@ -1,10 +1,10 @@
 //! The owners of pgfo's own files, and functions that write them atomically.
 
 use super::marked::{BlockPosition, renewed};
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
+use nix::unistd::User;
 use pgfo_system::links::{self, Purpose, Resolved};
 use pgfo_system::os::{as_user, write_whole_for};
-use pgfo_system::program::{Limit, Run as _};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
@@ -42,36 +42,21 @@ impl Owner {
         fs::metadata(path).map(|meta| Self { uid: meta.uid(), gid: meta.gid() })
     }
 
-    /// Returns a user's line in the password database, which is empty for an unknown user.
-    fn entry(user: &str) -> anyhow::Result<String> {
-        let output = Command::new("getent")
-            .args(["passwd", user])
-            .run(Limit::BRIEF)
-            .context("could not run getent")?;
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    fn entry(user: &str) -> anyhow::Result<User> {
+        let entry = User::from_name(user).with_context(|| format!("could not look up the user {user}"))?;
+        entry.with_context(|| {
+            format!("the user {user}, which pgfo runs as, does not exist on this host: install the pgfo package first")
+        })
     }
 
     /// Returns the home directory of a user.
     pub fn home_of(user: &str) -> anyhow::Result<String> {
-        Ok(Self::entry(user)?
-            .split(':')
-            .nth(5)
-            .with_context(|| format!("the user {user} does not exist"))?
-            .to_owned())
+        Ok(Self::entry(user)?.dir.display().to_string())
     }
 
     /// Looks up a user of this host by name.
     pub fn named(user: &str) -> anyhow::Result<Self> {
-        let line = Self::entry(user)?;
-        let mut fields = line.trim().split(':').skip(2).map(str::parse);
-        match (fields.next(), fields.next()) {
-            (Some(Ok(uid)), Some(Ok(gid))) => Ok(Self { uid, gid }),
-            _ => {
-                bail!(
-                    "the user {user}, which pgfo runs as, does not exist on this host: install the pgfo package first"
-                )
-            }
-        }
+        Self::entry(user).map(|entry| Self { uid: entry.uid.as_raw(), gid: entry.gid.as_raw() })
     }
 
     /// Returns a command that runs `program` as this user.

@@ -5,6 +5,7 @@ use super::login::{self, Login};
 use anyhow::{Context as _, bail};
 use pgfo_postgres::{ConnInfo, unit_of};
 use pgfo_system::os::{cwd_inode, names_postgres};
+use pgfo_system::proc;
 use pgfo_system::program::{Limit, Run as _};
 use pgfo_system::wait::Wait;
 use std::fs;
@@ -44,12 +45,9 @@ pub struct Instance {
 
 /// Returns the instances that run directly on this host. Instances in containers are excluded.
 pub fn running() -> anyhow::Result<Vec<Instance>> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir("/proc").context("could not search for running PostgreSQL instances")? {
-        let pid = entry.ok().and_then(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-        // A process that exits during the search is skipped.
-        found.extend(pid.and_then(postmaster));
-    }
+    let pids = proc::pids().context("could not search for running PostgreSQL instances")?;
+    // A process that exits during the search is skipped.
+    let mut found: Vec<Instance> = pids.flatten().filter_map(postmaster).collect();
     found.sort_by(|one, other| one.data_dir.cmp(&other.data_dir));
     Ok(found)
 }
@@ -74,17 +72,14 @@ pub fn await_ready(data_dir: &Path) -> anyhow::Result<Instance> {
 }
 
 fn postmaster(pid: i32) -> Option<Instance> {
-    let proc = PathBuf::from(format!("/proc/{pid}"));
-    if !names_postgres(&pgfo_system::limited::read_to_string(proc.join("comm")).ok()?) {
+    if !names_postgres(&proc::name(pid).ok()?) {
         return None;
     }
-    let data_dir = fs::read_link(proc.join("cwd")).ok()?;
+    let data_dir = fs::read_link(format!("/proc/{pid}/cwd")).ok()?;
     let meta = fs::metadata(&data_dir).ok()?;
     // Root runs this process's programs as its owner, so the owner must not be one that the process can choose.
-    let status = pgfo_system::limited::read_to_string(proc.join("status")).ok()?;
-    let real =
-        |key| status.lines().find_map(|line| line.strip_prefix(key)?.split_whitespace().next()?.parse().ok());
-    let owner = Owner { uid: real("Uid:")?, gid: real("Gid:")? };
+    let status = proc::status(pid).ok()??;
+    let owner = Owner { uid: status.ruid, gid: status.rgid };
     if cwd_inode(pid).ok()? != (meta.dev(), meta.ino()) || meta.uid() != owner.uid {
         return None;
     }
@@ -93,7 +88,7 @@ fn postmaster(pid: i32) -> Option<Instance> {
     if lines.first()?.parse() != Ok(pid) {
         return None;
     }
-    let program = fs::read_link(proc.join("exe")).ok()?;
+    let program = fs::read_link(format!("/proc/{pid}/exe")).ok()?;
     Some(Instance {
         pid,
         bin_dir: program.parent()?.to_path_buf(),

@@ -25,7 +25,9 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 pub const ADD_WAL_STORE: &str =
     "add the line `[wal_store]` at the end of its pgfo.toml, and restart its daemon";
 
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// `Debug` omits the secrets, in case an invitation is printed by mistake.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("invitation of {member} to {cluster}")]
 pub struct Invitation {
     pub pgfo_invitation: u32,
     /// An explanation for a person who finds the file.
@@ -62,13 +64,6 @@ pub struct Invitation {
     pub protected: pgfo_config::Protected,
     #[serde(flatten)]
     pub access: Access,
-}
-
-/// Omits the secrets, in case an invitation is printed by mistake.
-impl std::fmt::Debug for Invitation {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "invitation of {} to {}", self.member, self.cluster)
-    }
 }
 
 impl Invitation {

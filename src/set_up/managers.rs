@@ -7,36 +7,28 @@ use super::manager_files::ManagerFile;
 use super::service::{Service, WRAPPERS, file_name, same_file};
 use pgfo_postgres::{Postmaster, unit_of};
 use pgfo_system::limited;
+use pgfo_system::proc;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
-use std::{fmt, fs, io};
+use std::{fmt, io};
 
 /// Debian's init script runs repmgrd only if this file says so.
 const REPMGRD_DEFAULTS: &str = "/etc/default/repmgrd";
 /// Pacemaker's configuration, which only root and Pacemaker's own user can read.
 const CIB: &str = "/var/lib/pacemaker/cib/cib.xml";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 #[serde(rename_all = "kebab-case")]
 pub enum Manager {
     Patroni,
+    #[display("repmgrd")]
     Repmgr,
+    #[display("pg_auto_failover")]
     AutoFailover,
     Pacemaker,
     /// A pgfo cluster that was imported or set up by hand.
+    #[display("the former pgfo daemon")]
     Pgfo,
-}
-
-impl fmt::Display for Manager {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Patroni => "Patroni",
-            Self::Repmgr => "repmgrd",
-            Self::AutoFailover => "pg_auto_failover",
-            Self::Pacemaker => "Pacemaker",
-            Self::Pgfo => "the former pgfo daemon",
-        })
-    }
 }
 
 /// A process or an enabled unit of another manager.
@@ -89,7 +81,7 @@ impl OtherManager {
 
     /// Recognizes the process of a manager.
     fn of_process(pid: i32) -> Option<Self> {
-        let words = strings(pid, "cmdline");
+        let words = proc::arguments(pid).ok()?;
         let found = Self::of(&words.iter().map(String::as_str).collect::<Vec<_>>(), &[])?;
         Some(Self { pid: Some(pid), ..found })
     }
@@ -123,7 +115,7 @@ impl OtherManager {
 
     /// Returns the process's variables that configure Patroni or libpq.
     pub fn variables(&self) -> Vec<(String, String)> {
-        let all = self.pid.into_iter().flat_map(environment);
+        let all = self.pid.into_iter().flat_map(|pid| proc::environment(pid).unwrap_or_default());
         all.filter(|(name, _)| name.starts_with("PATRONI_") || name == "PGPASSFILE" || name == "PGPASSWORD")
             .collect()
     }
@@ -173,37 +165,19 @@ impl fmt::Display for OtherManager {
     }
 }
 
-/// Returns a file of `/proc` that has NUL-terminated strings. A process that has exited has none.
-pub fn strings(pid: i32, file: &str) -> Vec<String> {
-    let bytes = fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default();
-    String::from_utf8_lossy(&bytes).split_terminator('\0').map(str::to_owned).collect()
-}
-
-pub fn environment(pid: i32) -> impl Iterator<Item = (String, String)> {
-    strings(pid, "environ")
-        .into_iter()
-        .filter_map(|it| it.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())))
-}
-
-/// Returns the IDs of all processes.
-pub fn processes() -> io::Result<impl Iterator<Item = i32>> {
-    Ok(fs::read_dir("/proc")?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()))
-}
-
 /// Returns the managers that run as root or as the data's owner, outside containers.
 pub fn running(owner: Owner) -> io::Result<Vec<OtherManager>> {
     let of = |pid: i32| {
         let found = OtherManager::of_process(pid)?;
-        let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-        let field =
-            |key: &str| status.lines().find_map(|line| Some(line.strip_prefix(key)?.split_whitespace()));
-        let is_trusted = [0, owner.uid].contains(&field("Uid:")?.next()?.parse().ok()?);
+        let status = proc::status(pid).ok()??;
+        let is_trusted = [0, owner.uid].contains(&status.ruid);
         // A manager's child has the same command line until it executes its program.
-        let parent = OtherManager::of_process(field("PPid:")?.next()?.parse().ok()?);
-        let is_child = parent.is_some_and(|it| (it.manager, &it.file) == (found.manager, &found.file));
-        (is_trusted && !is_child && field("NSpid:").is_none_or(|ids| ids.count() == 1)).then_some(found)
+        let parent = OtherManager::of_process(status.ppid);
+        let is_child =
+            parent.is_some_and(|parent| (parent.manager, &parent.file) == (found.manager, &found.file));
+        (is_trusted && !is_child && status.nspid.is_none_or(|ids| ids.len() == 1)).then_some(found)
     };
-    Ok(processes()?.filter_map(of).collect())
+    Ok(proc::processes()?.iter().filter_map(|stat| of(stat.pid)).collect())
 }
 
 /// Returns the managers that `services` start at boot.
@@ -223,6 +197,7 @@ pub fn of(data_dir: &Path, enabled: &[OtherManager]) -> anyhow::Result<Vec<Other
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
 
     #[test]
     fn a_manager_is_recognized_by_its_program_and_not_by_an_argument() {

@@ -6,7 +6,6 @@ use super::service::same_file;
 use anyhow::Context as _;
 use pgfo_config::{CLUSTERS, Config, Placement, is_name};
 use pgfo_system::os::entries;
-use std::fmt;
 use std::net::{IpAddr, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 
@@ -80,12 +79,16 @@ pub fn placement_for(cluster: &str, has_data: bool) -> anyhow::Result<Placement>
 }
 
 /// Something that only one member of a host can have.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Resource {
     /// A TCP port of a host name or an IP address.
+    #[display("port {_1}")]
     Port(String, u16),
+    #[display("the virtual address {_0}")]
     VirtualAddress(IpAddr),
+    #[display("the data directory {}", _0.display())]
     DataDirectory(PathBuf),
+    #[display("the pooler {_0}")]
     Pooler(String),
 }
 
@@ -124,17 +127,6 @@ impl Resource {
             }
             (Self::Pooler(one), Self::Pooler(other)) => one == other,
             _ => false,
-        }
-    }
-}
-
-impl fmt::Display for Resource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Port(_, port) => write!(f, "port {port}"),
-            Self::VirtualAddress(ip) => write!(f, "the virtual address {ip}"),
-            Self::DataDirectory(directory) => write!(f, "the data directory {}", directory.display()),
-            Self::Pooler(address) => write!(f, "the pooler {address}"),
         }
     }
 }

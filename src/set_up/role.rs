@@ -89,11 +89,6 @@ pub fn set_password(role: &str, password: &str) -> String {
     format!("ALTER ROLE \"{role}\" PASSWORD '{secret}';")
 }
 
-/// Returns the comment on a witness's role. It tells which password the role has, without revealing it.
-pub fn comment_for(password: &str) -> String {
-    format!("{COMMENT}, with password {}", digest(format!("pgfo comment\n{password}").as_bytes()))
-}
-
 /// Returns the statement that marks a role as pgfo's.
 pub fn mark(role: &str) -> String {
     format!("COMMENT ON ROLE \"{role}\" IS '{COMMENT}';")

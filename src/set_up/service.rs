@@ -3,7 +3,6 @@
 
 use super::systemd;
 use pgfo_config::Placement;
-use std::fmt;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -32,36 +31,20 @@ pub struct ServiceCommand<'s> {
 }
 
 /// Why a service may start PostgreSQL without `pgfo guard`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Unguarded {
+    #[display("does not run `pgfo guard` before it starts PostgreSQL")]
     Missing,
+    #[display("starts PostgreSQL even if `pgfo guard` fails")]
     FailureIgnored,
+    #[display("runs `pgfo guard` with a different configuration file, {}", _0.display())]
     OtherConfiguration(PathBuf),
     /// The unit files differ from what systemd has loaded, and the files take effect at the next boot.
+    #[display("was changed on disk and not reloaded, so it may not run `pgfo guard` after a reboot")]
     NotReloaded,
     /// The drop-in is under `/run`, which is emptied at the next boot.
+    #[display("runs `pgfo guard` only until the next reboot, because its drop-in is under /run")]
     UntilReboot,
-}
-
-impl fmt::Display for Unguarded {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Missing => write!(f, "does not run `pgfo guard` before it starts PostgreSQL"),
-            Self::FailureIgnored => write!(f, "starts PostgreSQL even if `pgfo guard` fails"),
-            Self::OtherConfiguration(path) => {
-                write!(f, "runs `pgfo guard` with a different configuration file, {}", path.display())
-            }
-            Self::NotReloaded => {
-                write!(
-                    f,
-                    "was changed on disk and not reloaded, so it may not run `pgfo guard` after a reboot"
-                )
-            }
-            Self::UntilReboot => {
-                write!(f, "runs `pgfo guard` only until the next reboot, because its drop-in is under /run")
-            }
-        }
-    }
 }
 
 /// Returns the loaded services that have one of these names or match one of these patterns, sorted by name.

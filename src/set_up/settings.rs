@@ -82,8 +82,7 @@ pub struct Server {
     pub system_id: String,
     pub config_file: PathBuf,
     pub hba_file: PathBuf,
-    /// The superuser role as which the instance's operating system user connects.
-    pub superuser: String,
+
     /// The number of user-created databases and tables.
     pub made: u64,
     pub settings: Settings,
@@ -92,7 +91,7 @@ pub struct Server {
 }
 
 const STATE_QUERY: &str = "SELECT current_setting('server_version_num')::int / 10000, pg_is_in_recovery(), \
- (SELECT system_identifier FROM pg_control_system()), current_setting('config_file'), current_setting('hba_file'), current_user, \
+ (SELECT system_identifier FROM pg_control_system()), current_setting('config_file'), current_setting('hba_file'), \
  (SELECT count(*) FROM pg_database WHERE oid >= 16384) + (SELECT count(*) FROM pg_class WHERE oid >= 16384)";
 /// After `pgfo init --undo`, the instance runs with pgfo's values until its next restart. The values in the files count then.
 const SETTINGS: &str = "SELECT name, \
@@ -106,9 +105,9 @@ const SETTINGS: &str = "SELECT name, \
 pub fn inspect(instance: &Instance) -> anyhow::Result<Server> {
     let mut rows = instance
         .ask(&format!("{STATE_QUERY}, coalesce(current_setting('{WAL_ENCRYPTION}', true), 'off')"))?;
-    let [major, in_recovery, system_id, config_file, hba_file, superuser, made, encryption] = rows
+    let [major, in_recovery, system_id, config_file, hba_file, made, encryption] = rows
         .pop()
-        .and_then(|row| <[String; 8]>::try_from(row).ok())
+        .and_then(|row| <[String; 7]>::try_from(row).ok())
         .context("PostgreSQL returned no result")?;
     let mut settings = Settings::new();
     for row in instance.ask(SETTINGS)? {
@@ -124,7 +123,6 @@ pub fn inspect(instance: &Instance) -> anyhow::Result<Server> {
         system_id,
         config_file: config_file.into(),
         hba_file: hba_file.into(),
-        superuser,
         made: made.parse().context("could not count the databases and tables")?,
         settings,
     };

@@ -6,10 +6,9 @@ use super::files::{Owner, USER};
 use super::service::{self, Service, file_name, same_file};
 use super::systemd;
 use anyhow::Context as _;
-use pgfo_postgres::guard::procs::name_and_parent;
-use pgfo_postgres::guard::protocol::ProcessId;
 use pgfo_postgres::{STARTED_BY_PGFO, unit_of};
 use pgfo_system::os::is_gone;
+use pgfo_system::proc;
 use pgfo_system::program::{Limit, Run as _, if_successful};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -50,12 +49,10 @@ pub fn origin(pid: i32) -> anyhow::Result<Origin> {
         return Ok(Origin::Service(service));
     }
     // Files that cannot be read prove nothing, so the origin stays unknown.
-    let read = |process: &str, file: &str| fs::read(format!("/proc/{process}/{file}")).ok();
-    let (postmaster, marker) = (pid.to_string(), format!("{STARTED_BY_PGFO}=1"));
-    let is_marked = read(&postmaster, "environ")
-        .is_some_and(|variables| variables.split(|byte| *byte == 0).any(|one| one == marker.as_bytes()));
+    let is_marked = proc::environment(pid)
+        .is_ok_and(|variables| variables.contains(&(STARTED_BY_PGFO.into(), "1".into())));
     let shares_service =
-        systemd::runs_this_process() && read(&postmaster, "cgroup") == read("self", "cgroup");
+        systemd::runs_this_process() && proc::control_groups(pid).ok() == proc::control_groups("self").ok();
     Ok(if is_marked || shares_service { Origin::Pgfo } else { Origin::Other })
 }
 
@@ -63,7 +60,7 @@ pub fn origin(pid: i32) -> anyhow::Result<Origin> {
 /// `ssh.service` or `cron.service`. Such a service does not start it again, and must not get a drop-in. A transient service
 /// does not survive a reboot.
 fn owns(service: &Service, pid: i32) -> bool {
-    let parent = |child: &i32| name_and_parent(ProcessId(*child)).ok().flatten().map(|(_, parent)| parent.0);
+    let parent = |child: &i32| Some(proc::live_stat(child).ok()??.ppid);
     let mut ancestry = std::iter::successors(Some(pid), parent).take(WRAPPERS_MAX + 2);
     service.property("Transient") != "yes"
         && match service.property("MainPID").parse() {

@@ -112,7 +112,8 @@ impl World {
         let node = &mut self.nodes[usize::from(id.0)];
         let Some(daemon) = node.daemon.as_mut() else { return };
         let last = Seq(seq.0 + batch.len() as u64 - 1);
-        if let Some(why) = daemon.roles.forbidden.take() {
+        let contradiction = pgfo_core::assert_consistent(daemon.roles.view()).err();
+        if let Some(why) = daemon.roles.forbidden.take().or(contradiction) {
             // A real daemon exits before it stores a forbidden decision. The simulator continues, so that the consequences are
             // checked too.
             if self.reports_facts {
@@ -120,7 +121,9 @@ impl World {
             }
         }
         self.batches += 1;
-        if self.story.is_none() && matches!(&batch[..], [only] if is_usual(only)) {
+        if self.story.is_none()
+            && matches!(&batch[..], [only] if is_usual(only) && urgency(&only.event) != Urgency::Durable)
+        {
             // No role made a decision and the record is routine, so the record only has to be stored.
             self.trace.write_u64(trace_word(now, id));
             node.log.records.append(&mut batch);
@@ -432,7 +435,7 @@ impl World {
         let kept = node.kept.clone().filter(|_| is_log_older);
         let term_seen = roles.view().term_seen();
         let watch = Watch::new(roles.view().announced().copied());
-        let turns = Turns::of_run(roles.view().inherited_promotion());
+        let turns = Turns::of_run(roles.view().promotion_ordered());
         let process = ProcessIdentity { incarnation: node.log.incarnation, boot_id: node.boot_id, nonce };
         let condition = std::mem::replace(&mut node.log.condition, LogFound::Intact);
         node.daemon = Some(Daemon {

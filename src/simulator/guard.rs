@@ -1,9 +1,9 @@
 //! Simulates a guard: the rules of the guard process, in simulated time (L6, L7, L8).
 
 use super::queue::Run;
-use pgfo_core::guard::state::Held;
 use pgfo_core::{Nanos, Plant, planted};
 use pgfo_events::{GuardReport, Incarnation, Term};
+use pgfo_guard::state::Held;
 use pgfo_replay::BootNanos;
 
 /// An armed guard fences at once if the host was suspended for at least this long.

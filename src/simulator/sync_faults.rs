@@ -104,7 +104,9 @@ impl World {
         // Q3: a WAL store that is ahead reveals the restore too, unless another fault keeps it out of the election.
         let spares_stores = |timed: &TimedFault| match timed.fault {
             Fault::KillHost { member, .. } => self.node(member).store.is_none(),
-            ref other => matches!(other, Fault::RestorePrimary { .. }),
+            // The former primary still hears the store.
+            Fault::Cut { ref from, ref to, .. } => !from.contains(&id) && !to.contains(&id),
+            ref other => matches!(other, Fault::RestorePrimary { .. } | Fault::BackendCrashes { .. }),
         };
         let is_ahead = |node: &Node| {
             node.store.as_ref().and_then(|store| store.wal).is_some_and(|wal| wal.end.lsn > lsn)

@@ -165,7 +165,7 @@ fn decided(decision: &Decision, memory: &mut StoryMemory) -> Option<Noise> {
             repeats("abandoned", no_member, &(term.is_some(), abandonment_key(why)))
         }
         Decision::CandidacyWithheld { why, holders, rank } => {
-            repeats("withheld", no_member, &(unelectable_key(why), holders, rank))
+            repeats("withheld", no_member, &(discriminant(why), holders, rank))
         }
         Decision::FollowOrdered { term, primary } => repeats("follow", *primary, term),
         Decision::FollowRefused { term, past_fork_bytes } => {
@@ -217,10 +217,6 @@ fn pre_vote_key(t: &PreVoteResponse) -> impl std::hash::Hash + use<> {
 
 fn unelectable_of(electable: &Result<(), Unelectable>) -> impl std::hash::Hash + use<> {
     electable.as_ref().err().map(discriminant)
-}
-
-fn unelectable_key(why: &Unelectable) -> impl std::hash::Hash + use<> {
-    discriminant(why)
 }
 
 /// Returns the reason without the remaining time.

@@ -57,7 +57,7 @@ pub(super) fn voted(
         }
         Some(CandidacyKind::OperatorConfirmed) => {
             format!(
-                "the operator chose {name} as the primary, and confirmed that no process of the paused primary is left"
+                "the operator chose {name} as the primary, and confirmed that no process of the former primary is left"
             )
         }
         Some(CandidacyKind::Incumbent) => {

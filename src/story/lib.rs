@@ -44,7 +44,8 @@ use pgfo_events::{Decision, Event, Message, Observation, Record, Settings, Term,
 use wording::Words;
 
 /// How important a line is to an operator who was paged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub enum Level {
     /// The line contains no new information, and is shown only on request.
     Debug,
@@ -54,18 +55,6 @@ pub enum Level {
     Warning,
     /// The service is or may be interrupted, or a guarantee is at risk.
     Critical,
-}
-
-impl Level {
-    /// Returns the machine-readable name.
-    pub const fn word(self) -> &'static str {
-        match self {
-            Self::Debug => "debug",
-            Self::Info => "info",
-            Self::Warning => "warning",
-            Self::Critical => "critical",
-        }
-    }
 }
 
 /// The description of one event, in one line.
@@ -203,6 +192,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::FenceCompleted(_)
         | Observation::OperatorRequested(_)
         | Observation::RequestSubmitted { .. }
+        | Observation::RequestSubmittedInTerm { .. }
         | Observation::LogStalled { .. }
         | Observation::LogRecovered
         | Observation::UpstreamRecorded { .. }

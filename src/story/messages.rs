@@ -282,7 +282,7 @@ pub(super) const fn candidacy(kind: CandidacyKind) -> &'static str {
         CandidacyKind::OperatorAdoption => "the operator chose it as the primary",
         CandidacyKind::NewHistory => "the operator declared its data to be the cluster's",
         CandidacyKind::OperatorConfirmed => {
-            "the operator chose it as the primary, and confirmed that no process of the paused primary is left"
+            "the operator chose it as the primary, and confirmed that no process of the former primary is left"
         }
     }
 }

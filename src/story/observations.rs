@@ -232,7 +232,8 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
             followed(me, &format!("fetch the missing WAL for term {term}"), outcome, "")
         }
         Observation::GuardReported(said) => guard(scene, said),
-        Observation::RequestSubmitted { id, command } => {
+        Observation::RequestSubmitted { id, command }
+        | Observation::RequestSubmittedInTerm { id, command, .. } => {
             let asked = describe_record(scene, &Observation::OperatorRequested(command.clone()));
             Description { text: format!("{} (request {})", asked.text, id.0), ..asked }
         }
@@ -262,7 +263,7 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
         }
         Observation::OperatorRequested(OperatorRequest::AdoptConfirmed { member }) => {
             let text = format!(
-                "the operator asked {me} to make {} the primary, and confirmed that no process of the paused primary is left",
+                "the operator asked {me} to make {} the primary, and confirmed that no process of the former primary is left",
                 w.name(*member)
             );
             description(Level::Info, "operator request", text)

@@ -57,7 +57,7 @@ pub(super) fn received(scene: &Scene<'_>, from: MemberId, request: &RequestEnvel
         OperatorRequest::AdoptConfirmed { .. } => asks(
             "adoption heard",
             format!(
-                "make {me} the primary, with the confirmation that no process of the paused primary is left"
+                "make {me} the primary, with the confirmation that no process of the former primary is left"
             ),
         ),
         OperatorRequest::AdoptWithLoss { member, .. } => quorum_commit::adoption_with_loss(scene, *member),

@@ -12,6 +12,7 @@ pub mod limited;
 pub mod links;
 pub mod names;
 pub mod os;
+pub mod proc;
 pub mod program;
 pub mod raw_text;
 pub mod restore_command;

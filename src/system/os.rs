@@ -166,67 +166,6 @@ pub fn cwd_inode(pid: i32) -> io::Result<(u64, u64)> {
     Ok((makedev(found.stx_dev_major, found.stx_dev_minor), found.stx_ino))
 }
 
-/// The fields of `/proc/PID/stat` that pgfo uses.
-#[derive(Clone, Debug)]
-pub struct ProcessStat {
-    /// The name of the program, at most 15 bytes.
-    pub name: String,
-    pub state: char,
-    pub parent: i32,
-    pub group: i32,
-    pub session: i32,
-    /// The clock ticks in user mode and in kernel mode.
-    pub cpu_ticks: u64,
-    /// When the process started, in clock ticks since the boot.
-    pub start_ticks: u64,
-    /// The scheduling policy.
-    pub policy: Option<u32>,
-}
-
-impl ProcessStat {
-    /// Reads the fields of a process, which may be `self`. Returns `None` if the process is gone. After an error, it may still be
-    /// running.
-    pub fn read(pid: impl std::fmt::Display) -> io::Result<Option<Self>> {
-        let invalid = || io::Error::new(io::ErrorKind::InvalidData, "could not parse /proc/PID/stat");
-        let text = if_there(std::fs::read(format!("/proc/{pid}/stat")))?;
-        text.map(|text| Self::parse(&String::from_utf8_lossy(&text)).ok_or_else(invalid)).transpose()
-    }
-
-    /// The name may contain spaces and parentheses, so the other fields are counted from the last parenthesis. Their numbers are
-    /// those of proc(5).
-    fn parse(text: &str) -> Option<Self> {
-        let (head, tail) = text.rsplit_once(')')?;
-        let field = |number: usize| tail.split_ascii_whitespace().nth(number - 3);
-        let id = |number| field(number)?.parse::<i32>().ok();
-        let ticks = |number| field(number)?.parse::<u64>().ok();
-        Some(Self {
-            name: head.split_once('(')?.1.to_owned(),
-            state: field(3)?.chars().next()?,
-            parent: id(4)?,
-            group: id(5)?,
-            session: id(6)?,
-            cpu_ticks: ticks(14)? + ticks(15)?,
-            start_ticks: ticks(22)?,
-            policy: field(41).and_then(|policy| policy.parse().ok()),
-        })
-    }
-
-    /// Returns whether the process has ended, and is only waiting to be reaped.
-    pub const fn is_dead(&self) -> bool {
-        matches!(self.state, 'Z' | 'X' | 'x')
-    }
-
-    /// Returns whether it is in uninterruptible sleep: SIGKILL reaches it only when it wakes.
-    pub const fn is_uninterruptible(&self) -> bool {
-        self.state == 'D'
-    }
-
-    /// Returns whether it is runnable or in uninterruptible sleep.
-    pub const fn is_busy(&self) -> bool {
-        matches!(self.state, 'R' | 'D')
-    }
-}
-
 /// Returns the wall-clock time, for display.
 pub fn wall_now() -> WallNanos {
     let t = rustix::time::clock_gettime(rustix::time::ClockId::Realtime);
@@ -258,17 +197,4 @@ pub fn is_deleted(file: impl std::os::fd::AsFd) -> bool {
 /// Returns whether a path is known not to exist.
 pub fn is_missing(path: &Path) -> bool {
     matches!(path.try_exists(), Ok(false))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn stat_survives_a_hostile_name() {
-        let stat =
-            ProcessStat::parse("7 (a) b) R 1) D 42 7 7 0 -1 0 1 2 3 4 5 6 7 8 20 0 1 0 9911 0 0").unwrap();
-        assert_eq!((stat.state, stat.parent, stat.cpu_ticks, stat.start_ticks), ('D', 42, 11, 9911));
-        assert!(ProcessStat::parse("7 (x").is_none());
-    }
 }

@@ -1,103 +1,65 @@
-//! Text files that users saved. This module decodes the encoding that a file itself indicates, identifies characters that only
-//! look like plain text, and suggests the word that a user probably meant. It must never guess a code page: ambiguous input is
-//! rejected, with its position and a remedy.
+//! Text that users saved or typed. This module decodes files, identifies characters that only look like plain text, and suggests
+//! the word that a user probably meant. It must never guess an encoding: other input is rejected, with its position and a remedy.
 
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::UTF_8;
 use std::fmt;
 
-/// Bytes that are not text, or text in an unknown code page.
+/// A file that is not text, or text in an unknown encoding.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct NotText {
-    /// The text that could be decoded before the error.
+    /// The text before the error.
     pub before: String,
-    found: InvalidContent,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum InvalidContent {
-    Byte,
-    Nul,
-    BrokenUtf16,
-}
-
-impl NotText {
-    /// Returns the line and column of the error, counted from 1.
-    pub fn place(&self) -> (usize, usize) {
-        let line = self.before.matches('\n').count() + 1;
-        let column = self.before.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
-        (line, column)
-    }
-
-    /// Returns the problem, without its position.
-    pub const fn problem(&self) -> &'static str {
-        match self.found {
-            InvalidContent::Byte => "is not UTF-8 from here on",
-            InvalidContent::Nul => "contains a NUL byte here, so it is not a text file",
-            InvalidContent::BrokenUtf16 => "is marked as UTF-16, but is not valid UTF-16",
-        }
-    }
-
-    /// Returns the remedy. Only the file's author knows which code page it uses.
-    pub const fn remedy(&self) -> &'static str {
-        "save the file as UTF-8"
-    }
+    /// The problem, without its position.
+    pub problem: &'static str,
+    pub remedy: &'static str,
 }
 
 impl fmt::Display for NotText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (line, column) = self.place();
-        write!(f, "line {line}, column {column}: the file {}; {}", self.problem(), self.remedy())
+        let line = self.before.matches('\n').count() + 1;
+        let column = self.before.chars().rev().take_while(|c| *c != '\n').count() + 1;
+        write!(f, "line {line}, column {column}: the file {}; {}", self.problem, self.remedy)
     }
 }
 
-/// Returns the text of a file in UTF-8 or UTF-16, with or without a byte order mark. The mark is not part of the result. Lines
-/// end in a line feed, even if only a carriage return ended them in the file.
+/// Returns the text of a file in UTF-8, or in UTF-16 with a byte order mark. The mark is not part of the result.
 pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
-    let (encoding, mark) = Encoding::for_bom(bytes).unwrap_or((unmarked(bytes), 0));
-    let bytes = &bytes[mark..];
-    let text = if encoding == UTF_8 {
-        match std::str::from_utf8(bytes) {
-            Ok(text) => text.to_owned(),
-            Err(error) => {
-                let before = String::from_utf8_lossy(&bytes[..error.valid_up_to()]).into_owned();
-                return Err(NotText { before, found: InvalidContent::Byte });
+    const AS_UTF_8: &str = "save the file as UTF-8";
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    // With only carriage returns, the file would be one line, and a comment at its start would hide all settings.
+    let is_one_line = !text.contains('\n');
+    for (at, c) in text.char_indices() {
+        let (problem, remedy) = match c {
+            '\0' => {
+                ("contains a NUL byte here, so it is binary, or UTF-16 without a byte order mark", AS_UTF_8)
             }
-        }
-    } else {
-        let decoded = encoding.decode_without_bom_handling_and_without_replacement(bytes);
-        let broken = || NotText { before: String::new(), found: InvalidContent::BrokenUtf16 };
-        decoded.ok_or_else(broken)?.into_owned()
-    };
-    if let Some(at) = text.find('\0') {
-        return Err(NotText { before: text[..at].to_owned(), found: InvalidContent::Nul });
+            '\r' if is_one_line => ("ends this line with only a carriage return", "save it with LF or CRLF"),
+            '\u{fffd}' if is_malformed && encoding == UTF_8 => ("is not UTF-8 from here on", AS_UTF_8),
+            '\u{fffd}' if is_malformed => ("is marked as UTF-16, but is not UTF-16 from here on", AS_UTF_8),
+            _ => continue,
+        };
+        return Err(NotText { before: text[..at].to_owned(), problem, remedy });
     }
-    Ok(if text.contains('\n') { text } else { text.replace('\r', "\n") })
+    Ok(text.into_owned())
 }
 
-/// Detects UTF-16 without a byte order mark. The files that pgfo reads begin with two ASCII characters, so the NUL bytes
-/// between them identify UTF-16.
-fn unmarked(bytes: &[u8]) -> &'static Encoding {
-    match bytes {
-        [first, 0, second, 0, ..] if *first != 0 && *second != 0 => UTF_16LE,
-        [0, first, 0, second, ..] if *first != 0 && *second != 0 => UTF_16BE,
-        _ => UTF_8,
-    }
+/// The remedy for a file in which no PEM section was found.
+pub const PEM_REMEDY: &str = "save it as PEM in UTF-8, with LF or CRLF";
+
+/// Like [`decode`], for a file of which only the parts in ASCII matter, such as the sections of a PEM file.
+pub fn decode_lossy(bytes: &[u8]) -> String {
+    UTF_8.decode(bytes).0.into_owned()
 }
 
 /// A character that a word processor, a mail program or a wiki substitutes for a plain one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{name} (U+{:04X})", u32::from(*found))]
 pub struct Confusable {
     /// The character.
     pub found: char,
     pub name: &'static str,
     /// What the user should do about the character.
     pub remedy: &'static str,
-}
-
-impl fmt::Display for Confusable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} (U+{:04X})", self.name, u32::from(self.found))
-    }
 }
 
 /// Returns the look-alike for `c` if it is a character that cannot be told apart by sight: a special space or a zero-width
@@ -166,25 +128,27 @@ mod tests {
             with(b"\xef\xbb\xbf", text.as_bytes()),
             with(b"\xff\xfe", &little),
             with(b"\xfe\xff", &big),
-            little.clone(),
-            big.clone(),
         ] {
             assert_eq!(decode(&bytes).as_deref(), Ok(text), "{bytes:?}");
         }
-        assert_eq!(decode(b"a = 1\rb = 2\r").as_deref(), Ok("a = 1\nb = 2\n"));
         assert_eq!(decode(b"").as_deref(), Ok(""));
     }
 
     #[test]
-    fn a_code_page_is_never_guessed() {
-        let refused = decode(b"a = 1\nb = \"n\xf6del\"\n").unwrap_err();
-        assert_eq!(refused.place(), (2, 7));
+    fn an_encoding_is_never_guessed() {
+        let refusal = |bytes: &[u8]| decode(bytes).unwrap_err().to_string();
+        let latin1 = b"a = 1\nb = \"n\xf6del\"\n";
         assert_eq!(
-            refused.to_string(),
+            refusal(latin1),
             "line 2, column 7: the file is not UTF-8 from here on; save the file as UTF-8"
         );
-        assert!(decode(b"ab\0").is_err());
-        assert!(decode(b"\xff\xfe\x00\xd8").is_err());
+        assert!(decode_lossy(latin1).starts_with("a = 1\n"));
+        assert!(refusal(b"a\0=\0\xf6\0").starts_with("line 1, column 2: the file contains a NUL byte"));
+        assert!(
+            refusal(b"\xff\xfea\0\n\0\x00\xd8").starts_with("line 2, column 1: the file is marked as UTF-16")
+        );
+        assert!(refusal(b"# a\rb = 2\r").starts_with("line 1, column 4: the file ends this line with only"));
+        assert_eq!(decode("\u{fffd}".as_bytes()).as_deref(), Ok("\u{fffd}"));
     }
 
     #[test]

@@ -13,10 +13,9 @@ use pgfo_system::control::SubscriberProblem;
 use pgfo_system::finding::fixed_words::VIP_UNANSWERED;
 use pgfo_system::journal::Priority;
 use pgfo_system::os::boot_now;
+use pgfo_system::proc::listeners;
 use rustix::thread::{CapabilitySet, capabilities, capability_is_in_ambient_set};
 use std::convert::Infallible;
-use std::fs::File;
-use std::io::{self, BufRead as _, BufReader};
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -231,30 +230,4 @@ fn missing_capabilities() -> Option<SubscriberProblem> {
                  capabilities too"
             .to_owned(),
     })
-}
-
-/// Returns the addresses on which a process listens on a TCP port.
-fn listeners(port: u16) -> io::Result<Vec<IpAddr>> {
-    let mut found = Vec::new();
-    for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
-        // A kernel without IPv6 lacks the second table.
-        let Some(file) = pgfo_system::os::if_there(File::open(table))? else { continue };
-        // The listening sockets come first, and a busy server has thousands of others.
-        for line in BufReader::new(file).lines().skip(1) {
-            let Some((ip, listens_on)) = listener(&line?) else { break };
-            found.extend((listens_on == port).then_some(ip));
-        }
-    }
-    Ok(found)
-}
-
-/// Parses a line of the kernel's table, if it describes a listening socket. The address is a sequence of words in the host's byte order.
-fn listener(line: &str) -> Option<(IpAddr, u16)> {
-    let [_, local, _, "0A", ..] = line.split_whitespace().collect::<Vec<_>>()[..] else { return None };
-    let (address, port) = local.split_once(':')?;
-    let word = |at: usize| Some(u32::from_str_radix(address.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
-    let bytes = (0..address.len()).step_by(8).map(word).collect::<Option<Vec<_>>>()?.concat();
-    let ip = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
-    let ip = ip.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok()?;
-    Some((ip, u16::from_str_radix(port, 16).ok()?))
 }

@@ -44,12 +44,8 @@ pub(super) fn send(connections: &[Connection]) -> anyhow::Result<()> {
     sockopt::set_socket_send_buffer_size_force(&socket, BUFFER_BYTES)
         .or_else(|_| sockopt::set_socket_send_buffer_size(&socket, BUFFER_BYTES))?;
     let tickle = |&(server, client): &Connection| {
-        let sent = sendto(
-            &socket,
-            &frames::tickle(server, client),
-            SendFlags::empty(),
-            &SocketAddr::new(client.ip(), 0),
-        );
+        let packet = frames::tickle(server, client).context("a connection has addresses of two families")?;
+        let sent = sendto(&socket, &packet, SendFlags::empty(), &SocketAddr::new(client.ip(), 0));
         sent.map(drop).with_context(|| format!("could not send to {}", client.ip()))
     };
     // One unreachable client must not keep the others waiting.

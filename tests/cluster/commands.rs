@@ -25,16 +25,25 @@ fn pg_ctl_promote(cluster: &Cluster) -> String {
 #[test]
 fn the_next_member_is_promoted_when_a_promotion_fails() {
     let builder = support::quick_cluster().data(5).setting("recovery_end_command = 'sleep 1'");
-    let cluster = builder.toml(PROMOTE).build().unwrap();
+    let settings = format!("{PROMOTE}validation_command = 'cd \"$PGDATA/..\" && sh validate'\n");
+    let cluster = builder.toml(&settings).build().unwrap();
     let before = cluster.wait_healthy(within(60)).unwrap();
     assert_eq!(before.primary.as_deref(), Some("node1"));
-    // The standbys have equal WAL and priority, so they are tried in name order. The first command reports a failure although
-    // PostgreSQL has started a new timeline.
+    // On a slow machine, the members run in any order, and a fenced one may be back before all have been tried. The vetoes allow
+    // each failing command one attempt, and put node5 last.
+    script(cluster.node("node1"), "validate", "false\n");
+    for name in ["node2", "node3", "node4"] {
+        script(cluster.node(name), "validate", "test ! -e tried\n");
+    }
+    script(cluster.node("node5"), "validate", "ls ../node2/tried ../node3/tried ../node4/tried\n");
+    let fails = |name, how: &str| {
+        script(cluster.node(name), "promote", &format!("touch \"$PGDATA/../tried\"\n{how}\n"))
+    };
+    // The first command reports a failure although PostgreSQL has started a new timeline.
     let begins = "until [ -e \"$PGDATA/pg_wal/00000002.history\" ]; do sleep 0.02; done; exit 1";
-    let begins = format!("{}\n{begins}\n", pg_ctl_promote(&cluster).replace("--wait", "--no-wait"));
-    script(cluster.node("node2"), "promote", &begins);
-    script(cluster.node("node3"), "promote", "sleep 600\n");
-    script(cluster.node("node4"), "promote", "kill -KILL $$\n");
+    fails("node2", &format!("{}\n{begins}", pg_ctl_promote(&cluster).replace("--wait", "--no-wait")));
+    fails("node3", "sleep 600");
+    fails("node4", "kill -KILL $$");
     let works = format!("echo \"$@\" > \"$PGDATA/../promote.arguments\"\n{}\n", pg_ctl_promote(&cluster));
     script(cluster.node("node5"), "promote", &works);
     let client = Client::start(&cluster, ClientOptions::default()).unwrap();
@@ -66,7 +75,7 @@ fn the_next_member_is_promoted_when_a_promotion_fails() {
         assert!(node.data_directory().unwrap().join("standby.signal").exists(), "{name} is not sealed");
     }
     await_said(&cluster, cluster.node("node2"), mark, "promote_command exited with 1");
-    // A member whose data is unchanged may be promoted again. A member whose data has changed is never promoted automatically.
+    // After the fence, only unchanged data proves that the promotion has failed.
     let failed = |name| {
         let log = std::fs::read_to_string(cluster.node(name).daemon_log()).unwrap();
         log.contains("\"promotion failed\"")

@@ -88,21 +88,73 @@ fn has_zombies(container: u32) -> bool {
     processes.iter().any(|p| p[1] == first && p[2].starts_with('Z'))
 }
 
-/// Simulates a sidecar container with its own PID namespace. The daemon is the first process there, and inherits a child that
-/// exits shortly afterwards.
-#[test]
-fn a_standby_whose_daemon_sees_none_of_its_processes_is_not_promoted() {
+/// Returns a program that runs the daemon of `member` as in a sidecar container, once the file `apart` exists beside the program. The
+/// daemon is the first process of its PID namespace, and inherits a child that exits shortly afterwards.
+fn sidecar(member: &str) -> (tempfile::TempDir, PathBuf) {
     let dir = tempfile::tempdir().unwrap();
     std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
-    let apart = dir.path().join("pgfo");
+    let program = dir.path().join("pgfo");
     let text = format!(
-        "#!/bin/sh\ncase \"$*\" in\n  daemon*node2*) exec unshare --user --map-current-user --pid --fork --kill-child --mount-proc \
-         sh -c 'sleep 0.1 & exec \"$0\" \"$@\"' {0} \"$@\";;\n  *) exec {0} \"$@\";;\nesac\n",
-        env!("CARGO_BIN_EXE_pgfo")
+        "#!/bin/sh\n[ -e {1}/apart ] && case \"$*\" in\n  daemon*{member}*) exec unshare --user --map-current-user --pid --fork \
+         --kill-child --mount-proc sh -c 'sleep 0.1 & exec \"$0\" \"$@\"' {0} \"$@\";;\nesac\nexec {0} \"$@\"\n",
+        env!("CARGO_BIN_EXE_pgfo"),
+        dir.path().display()
     );
-    std::fs::write(&apart, text).unwrap();
-    std::fs::set_permissions(&apart, std::fs::Permissions::from_mode(0o755)).unwrap();
-    let cluster = preferred(support::quick_cluster()).pgfo(&apart).build().unwrap();
+    std::fs::write(&program, text).unwrap();
+    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
+    (dir, program)
+}
+
+/// The advice works whether the whole host is lost or only PostgreSQL.
+#[test]
+fn an_unidentified_primary_is_replaced_only_by_the_advised_confirmation() {
+    for is_host_lost in [true, false] {
+        let (dir, program) = sidecar("node1");
+        let cluster = healthy(
+            preferred(support::quick_cluster()).pgfo(&program).toml("[replication]\nmode = 'quorum'"),
+        );
+        let [primary, successor, other] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
+        cluster.wait_quorum(2, within(30)).unwrap();
+        primary.query("CREATE TABLE notes AS SELECT 1").unwrap();
+        let guards = primary.guard_pids();
+        primary.kill_daemon().unwrap();
+        support::signal_all(&guards, Signal::KILL);
+        std::fs::write(dir.path().join("apart"), "").unwrap();
+        primary.start_daemon().unwrap();
+        for standby in [successor, other] {
+            wait_member(&cluster, (standby, "node1"), "unidentified", within(30), |m| {
+                m["state"] == "unidentified"
+            });
+        }
+        if is_host_lost { primary.kill_node() } else { primary.kill_postmaster() }.unwrap();
+
+        let advised = cluster.wait_until("the advice", within(30), || {
+            let said = other.status().map_err(|error| error.to_string())?.raw["complaints"].to_string();
+            let command = said
+                .split('`')
+                .find(|part| part.starts_with("pgfo adopt ") && part.ends_with("--paused-primary-is-gone"));
+            command.map(str::to_owned).ok_or(said)
+        });
+        let advised = advised.unwrap().replace("pgfo ", "");
+        let refused = support::expect(other, "adopt node2", 5);
+        assert!(refused.contains("--paused-primary-is-gone"), "{refused}");
+        assert!(successor.is_in_recovery().unwrap() && other.is_in_recovery().unwrap());
+        let config = other.config_file().display().to_string();
+        let (code, said) =
+            support::pgfo(other, &Vec::from_iter(advised.split(' ').chain(["--config", &config])));
+        // The confirmation starts an ordinary election, which another standby may win.
+        assert!(code == 0 || code == 5 && said.contains("is the primary of term"), "{said}");
+        let winner = cluster.wait_primary(Some("node1"), within(30)).unwrap();
+        assert_eq!(winner.query_one("SELECT count(*) FROM notes").unwrap(), "1");
+        finish(&cluster);
+    }
+}
+
+#[test]
+fn a_standby_whose_daemon_sees_none_of_its_processes_is_not_promoted() {
+    let (dir, program) = sidecar("node2");
+    std::fs::write(dir.path().join("apart"), "").unwrap();
+    let cluster = preferred(support::quick_cluster()).pgfo(&program).build().unwrap();
     cluster.wait_primary(None, within(40)).unwrap();
     let standby = cluster.node("node2");
     let said = complaints(&cluster, standby);

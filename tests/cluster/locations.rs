@@ -9,9 +9,13 @@ use pgfo_api::status::State;
 use pgfo_events::rejoin::{Method, News, Plan};
 use pgfo_events::{Event, Observation, Record};
 use pgfo_lab::testbed::{Cluster, Node};
+use pgfo_operations::client::{self, request::submit};
+use pgfo_system::control::Command;
 use serde_json::{Value, json};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 const SITES: &[&str] = &["a", "a", "b", "b", "a", "b"];
 const STRICT: &str = "[replication]\nmode = \"quorum\"\npolicy = \"strict\"\n";
@@ -338,6 +342,73 @@ fn an_asynchronous_swap_survives_a_broken_link_at_each_step() {
 #[ignore = "takes long: run `make test-long`"]
 fn a_strict_swap_survives_a_broken_link_and_a_lost_successor_at_each_step() {
     [false, true].into_iter().for_each(|loses_host| interrupt_swaps(STRICT, loses_host));
+}
+
+/// Leaves the state of a takeover or a swap that was interrupted after it had made a location passive.
+fn move_votes_only(cluster: &Cluster, node: &Node, passive: &str, takes_over: bool) {
+    let config = client::load_file(&node.config_file()).unwrap();
+    let (locations, edition) = (vec![passive.to_owned()], client::members(&config).unwrap().edition);
+    let command = Command::SetPassive { locations, edition, takes_over, abandons: false, dry_run: false };
+    let submitted =
+        || submit::<Value>(&config, command.clone(), Duration::from_secs(60)).map_err(|it| it.why);
+    let (_, moved) = cluster.wait_until("the votes to move", within(30), submitted).unwrap();
+    moved.outcome::<Value>().map_err(|it| it.why).unwrap();
+}
+
+#[test]
+fn a_takeover_needs_a_confirmation_for_an_unreachable_primary_in_its_own_location() {
+    let cluster = healthy(support::quick_cluster().data(4).locations(&["b", "b", "b", "a"]));
+    let [first, own, voter] = ["node1", "node2", "node4"].map(|name| cluster.node(name));
+    move_votes_only(&cluster, first, "b", false);
+    await_status(&cluster, own, "is in the passive location b", true);
+    [first, voter].iter().for_each(|node| node.kill_node().unwrap());
+    await_status(&cluster, own, "if their location is lost", true);
+    let refusal = expect(own, "location takeover b --yes", 5);
+    assert!(refusal.contains("the last primary node1 is unreachable"), "{refusal}");
+    assert!(cluster.writable_nodes().is_empty());
+    // The exit code 1 says that node1 does not take part.
+    expect(own, "location takeover b --yes --timeout 30s --paused-primary-is-gone", 1);
+    cluster.wait_primary(Some("node1"), within(20)).unwrap().query("CREATE TABLE marks ()").unwrap();
+    finish(&cluster);
+}
+
+/// O6: the new primary is paused, so no lease ends its writes.
+#[test]
+fn a_takeover_does_not_replace_a_primary_that_was_elected_during_its_prompt() {
+    let builder = support::quick_cluster().data(4).locations(&["a", "b", "b", "b"]).networks();
+    let cluster = healthy(builder.toml("[failover]\nmode = 'manual'"));
+    let [first, elected, standby, own] = ["node1", "node2", "node3", "node4"].map(|name| cluster.node(name));
+    follow(first, "location passive b");
+    first.kill_node().unwrap();
+    await_status(&cluster, own, "if their location is lost", true);
+
+    move_votes_only(&cluster, own, "a", true);
+
+    let line = format!(
+        "{} location takeover b --timeout 15s -c {}",
+        env!("CARGO_BIN_EXE_pgfo"),
+        own.config_file().display()
+    );
+    let mut script = std::process::Command::new("script");
+    script.args(["-qec", &line, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut takeover = script.spawn().unwrap();
+    let mut said = BufReader::new(takeover.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert!(said.any(|line| line.contains("although it may lack the latest commits")));
+
+    expect(elected, "adopt node2 --accept-data-loss", 0);
+    support::wait_followed(&cluster, elected, &["node3", "node4"], within(30));
+    elected.stop_daemon().unwrap();
+    let marks = [standby, own].map(|node| (node, node.log_mark()));
+    cluster.isolate("node2").unwrap();
+    for (node, mark) in marks {
+        support::await_said(&cluster, node, mark, &format!("{} reports node2 as unreachable", node.name()));
+    }
+    writeln!(takeover.stdin.as_mut().unwrap(), "y").unwrap();
+    let text: String = said.collect();
+    assert_eq!(takeover.wait().unwrap().code(), Some(6), "{text}");
+    assert!(text.contains("node2 is the primary of term"), "{text}");
+    assert!(standby.is_in_recovery().unwrap() && own.is_in_recovery().unwrap());
+    finish(&cluster);
 }
 
 #[test]

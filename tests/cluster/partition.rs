@@ -174,6 +174,38 @@ fn an_isolated_standby_disturbs_no_member() {
     finish(&cluster);
 }
 
+/// O6: the confirmation is true when the operator gives it. The successor is paused, so no lease ends its writes.
+#[test]
+fn a_waiting_adoption_does_not_replace_a_primary_that_was_elected_meanwhile() {
+    let cluster = networked(3, 2);
+    let (successor, named) = (cluster.node("node2"), cluster.node("node3"));
+    let witness = cluster.node("witness1");
+    let (named_mark, witness_mark) = (named.log_mark(), witness.log_mark());
+    let await_text = |node: &Node, mark, text: &str| {
+        let has_text = |line: &serde_json::Value| line["msg"].as_str().is_some_and(|it| it.contains(text));
+        cluster.wait_log(node, mark, text, within(30), has_text).unwrap();
+    };
+    cluster.isolate("node3").unwrap();
+    cluster.node("node1").kill_node().unwrap();
+    replaced(&cluster, &["node2", "witness1"], "node1", within(30));
+    await_text(named, named_mark, "node3 reports node1 as unreachable");
+    let refusal = std::thread::scope(|scope| {
+        let command = scope.spawn(|| support::expect(named, "adopt node3 --paused-primary-is-gone", 5));
+        await_text(named, named_mark, "the operator asked node3 to make node3 the primary");
+        successor.stop_daemon().unwrap();
+        cluster.isolate("node2").unwrap();
+        await_text(witness, witness_mark, "witness1 reports node2 as unreachable");
+        ["witness1", "witness2"].iter().for_each(|other| cluster.restore_link("node3", other).unwrap());
+        command.join().unwrap()
+    });
+    assert!(
+        refusal.contains("node2 is the primary of term") && refusal.contains("did not know"),
+        "{refusal}"
+    );
+    assert!(named.is_in_recovery().unwrap() && !successor.is_in_recovery().unwrap());
+    finish(&cluster);
+}
+
 /// If every node is isolated, none accepts writes, because none knows the state of the others. After the network recovers, a
 /// member that has all commits is promoted automatically. That member may be the former primary.
 #[test]

@@ -3,6 +3,7 @@
 use crate::support;
 
 use pgfo_lab::testbed::{Builder, Cluster, Node, StopMode};
+use rustix::process::Signal;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::symlink;
@@ -570,26 +571,30 @@ fn a_slow_base_backup_survives_the_wal_that_is_written_meanwhile() {
     primary.query(support::rejoin::ACCOUNTS).unwrap();
     let (code, lines) = rejoin(standby, &["--rebuild", "--max-rate", "16kB"]);
     assert_eq!((code, lines.len()), (2, 0));
-    let held = "SELECT coalesce(max(restart_lsn)::text, '') FROM pg_replication_slots WHERE slot_name = 'pgfo_rejoin_node2'";
-    // After the rejoin, nothing would retain WAL for the standby.
-    let is_copying = || primary.query_one("SELECT count(*) FROM pg_stat_progress_basebackup").unwrap() != "0";
-    let mut positions = std::collections::BTreeSet::new();
+    let await_row = |what: &str, sql: &str| {
+        let row =
+            || Some(primary.query_one(sql).unwrap()).filter(|it| !it.is_empty()).ok_or("no row".to_owned());
+        cluster.wait_until(what, within(60), row).unwrap()
+    };
     let (code, lines) = std::thread::scope(|scope| {
         let rebuild = scope.spawn(|| rejoin(standby, &["--rebuild", "--max-rate", "4MB"]));
-        let ended = cluster.wait_until("the rebuild to end", within(90), || {
-            if positions.len() < 3 && is_copying() {
-                for sql in [&support::rejoin::assign(1, "busy"), "SELECT pg_switch_wal()", "CHECKPOINT"] {
-                    primary.query(sql).unwrap();
-                }
-                positions.insert(primary.query_one(held).unwrap());
-            }
-            if rebuild.is_finished() { Ok(()) } else { Err("it is running".to_owned()) }
-        });
-        ended.unwrap();
+        // The backup stands still while its WAL stream continues, so it cannot end before the slot has moved.
+        let copying = "SELECT pid FROM pg_stat_progress_basebackup WHERE backup_streamed > 0";
+        let sender = await_row("the backup to begin", copying).parse().unwrap();
+        support::signal(sender, Signal::STOP);
+        for _ in 0..3 {
+            primary.query(&support::rejoin::assign(1, "busy")).unwrap();
+            let switched = primary.query_one("SELECT pg_switch_wal()").unwrap();
+            primary.query("CHECKPOINT").unwrap();
+            let followed = format!(
+                "SELECT 1 FROM pg_replication_slots WHERE slot_name = 'pgfo_rejoin_node2' AND restart_lsn >= '{switched}'"
+            );
+            await_row("the slot to follow the backup", &followed);
+        }
+        support::signal(sender, Signal::CONT);
         rebuild.join().unwrap()
     });
     assert_eq!((code, &said(&lines, "result")["method"]), (0, &"base-backup".into()), "{lines:?}");
-    assert!(positions.len() > 1 && !positions.contains(""), "the slot follows the backup: {positions:?}");
     assert!(said(&lines, "plan")["copy_s"].as_u64() >= Some(5), "the plan allows for the limit: {lines:?}");
     support::rejoin::assert_same_accounts(&cluster, primary, standby);
     finish(&cluster);

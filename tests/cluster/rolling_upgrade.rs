@@ -1,8 +1,9 @@
-//! A rolling upgrade from an earlier release, 0.2.0 or later. `make upgrade-test` builds that release and runs this test.
+//! A rolling upgrade from the previous release. `make upgrade-test` builds that release and runs these tests.
 
 use crate::major_upgrade;
 use crate::support::{self, within};
-use pgfo_lab::testbed::{Cluster, Node};
+use pgfo_core::{BASELINE_REVISION, CORE_REVISION};
+use pgfo_lab::testbed::{Client, ClientOptions, Cluster, Node};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -60,13 +61,17 @@ fn reload_guard(cluster: &Cluster, node: &Node) {
     reloaded.unwrap();
 }
 
+fn replace_daemon(node: &Node) {
+    node.install_pgfo(Path::new(NEW)).unwrap();
+    node.stop_daemon().unwrap();
+    node.start_daemon().unwrap();
+}
+
 /// Upgrades a member as the package does. PostgreSQL keeps running, and the primary does not change.
 fn upgrade(cluster: &Cluster, node: &Node, primary: &Node) {
     println!("{}: upgrade", node.name());
     let postmaster = support::postmaster_pid(node);
-    node.install_pgfo(Path::new(NEW)).unwrap();
-    node.stop_daemon().unwrap();
-    node.start_daemon().unwrap();
+    replace_daemon(node);
     await_healthy(cluster, primary);
     // The run directory of a test is not in memory, so the primary's guard cannot pass on its deadline. It keeps running the
     // earlier release under the new daemon.
@@ -89,6 +94,14 @@ fn pause_and_resume(cluster: &Cluster, requester: &Node, primary: &Node) {
     }
     succeed(requester, &["resume"]);
     await_healthy(cluster, primary);
+}
+
+/// Runs the commands that begin with a dry run, with a `program` of another release than the daemon's `own`.
+fn mix_command_and_daemon(node: &Node, [program, own]: [&Path; 2], primary: &Node) {
+    node.install_pgfo(program).unwrap();
+    succeed(node, &["adopt", primary.name(), "--dry-run"]);
+    succeed(node, &["restart", node.name()]);
+    node.install_pgfo(own).unwrap();
 }
 
 fn switch_over(cluster: &Cluster, requester: &Node, primary: &Node, target: &Node) {
@@ -132,12 +145,15 @@ fn members_of_two_releases_work_together() {
     let old = std::env::var_os("PGFO_OLD_BINARY").expect("PGFO_OLD_BINARY names the earlier release");
     // The settings of a quick cluster have keys that an earlier release does not know.
     let cluster =
-        support::healthy(support::cluster_with_daemons().pgfo(old).own_programs().default_mode().data(3));
+        support::healthy(support::cluster_with_daemons().pgfo(&old).own_programs().default_mode().data(3));
     let [node1, node2, node3] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
 
     // Only node2 runs the new release.
     upgrade(&cluster, node2, node1);
     pause_and_resume(&cluster, node2, node1);
+    mix_command_and_daemon(node2, [Path::new(&old), Path::new(NEW)], node1);
+    mix_command_and_daemon(node3, [Path::new(NEW), Path::new(&old)], node1);
+    await_healthy(&cluster, node1);
     fail_over(&cluster, node1, node2, node3);
     switch_over(&cluster, node3, node2, node1);
     fail_over(&cluster, node1, node3, node2);
@@ -154,31 +170,140 @@ fn members_of_two_releases_work_together() {
     switch_over(&cluster, node3, node2, node1);
     support::assert_same_contents(&cluster);
 
-    // Each log now has records of both releases. Only the decisions of an earlier core revision may differ.
+    assert_logs_replay(&cluster);
+}
+
+/// Checks that each log has records of both releases, and that this release derives every decision in it again.
+fn assert_logs_replay(cluster: &Cluster) {
     cluster.nodes().iter().for_each(|node| node.kill_daemon().unwrap());
-    support::history::check(&cluster, None);
-    let logs: Vec<String> =
-        cluster.nodes().iter().map(|n| n.event_log().to_string_lossy().into_owned()).collect();
-    let arguments: Vec<&str> =
-        ["replay", "--json"].into_iter().chain(logs.iter().map(String::as_str)).collect();
-    let output = node1.pgfo(&arguments, Duration::from_secs(120)).unwrap();
-    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!(report["contradictions"], 0);
-    assert_eq!(report["logs"].as_array().unwrap().len(), 3);
-    // An earlier commit may have the same version number.
-    let old = std::process::Command::new(std::env::var_os("PGFO_OLD_BINARY").unwrap())
-        .arg("--version")
-        .output()
-        .unwrap();
-    let versions =
-        if String::from_utf8_lossy(&old.stdout).contains(env!("CARGO_PKG_VERSION")) { 1 } else { 2 };
-    for log in report["logs"].as_array().unwrap() {
-        println!("{}: versions {}, replay {}", log["member"], log["versions"], log["verdict"]);
-        assert_eq!(log["versions"].as_array().unwrap().len(), versions, "{}", log["versions"]);
-        let verdict = log["verdict"].as_str().unwrap();
-        // The rules changed between the releases, for example for the lease of a restarted daemon (L12).
-        assert!(matches!(verdict, "identical" | "diverged-from-other-revision"), "{}", log["divergences"]);
+    support::history::check(cluster, None);
+    for node in cluster.nodes() {
+        let log = node.event_log().to_string_lossy().into_owned();
+        let output = node.pgfo(&["replay", "--json", &log], Duration::from_secs(120)).unwrap();
+        let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        let log = &report["logs"][0];
+        assert_eq!(log["verdict"], "identical", "{}: {}", node.name(), log["divergences"]);
+        assert_eq!(log["not_derived"], serde_json::json!([]), "{}", node.name());
+        assert_eq!(log["core_revisions"], serde_json::json!([BASELINE_REVISION, CORE_REVISION]));
     }
+}
+
+/// How the earlier release ends on a host.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum End {
+    CleanStop,
+    /// The log then has no final checkpoint, and lacks the records that were not flushed.
+    PowerCut,
+}
+
+/// Boots a host without power, and waits until it streams from the primary.
+fn boot(cluster: &Cluster, node: &Node, primary: &Node) {
+    node.power_on().unwrap();
+    cluster.reconnect(node.name()).unwrap();
+    node.start_services().unwrap();
+    cluster.wait_streaming(primary, 2, within(90)).unwrap();
+    await_healthy(cluster, primary);
+    cluster.wait_quorum(2, within(40)).unwrap();
+}
+
+/// Cuts the power of the primary's host, and returns the new primary once it has every commit and accepts more.
+fn lose_primary<'a>(cluster: &'a Cluster, client: &Client, primary: &Node) -> &'a Node {
+    let term = primary.status().unwrap().term.0;
+    client.wait_acks(100, within(30)).unwrap();
+    println!("{}: power cut", primary.name());
+    cluster.cut_power(primary).unwrap();
+    let winner =
+        cluster.node(&support::await_primary_above(cluster, term, false, within(60)).primary.unwrap());
+    client.wait_acks(100, within(30)).unwrap();
+    assert_eq!(client.lost(winner).unwrap(), []);
+    winner
+}
+
+/// Upgrades a member whose host has just lost its power, either before the boot or after it.
+fn boot_and_upgrade(cluster: &Cluster, node: &Node, primary: &Node, end: End) {
+    if end == End::PowerCut {
+        node.install_pgfo(Path::new(NEW)).unwrap();
+    }
+    boot(cluster, node, primary);
+    if end == End::CleanStop {
+        upgrade(cluster, node, primary);
+    }
+}
+
+fn upgrade_under_load(end: End) {
+    let old = std::env::var_os("PGFO_OLD_BINARY").expect("PGFO_OLD_BINARY names the earlier release");
+    let builder = support::cluster_with_daemons().pgfo(&old).own_programs().default_mode().data(3);
+    let builder = builder.networks().own_hosts().as_installed();
+    let cluster = &builder.toml("[replication]\nmode = 'quorum'\n[rejoin]\nmode = 'rewind'").build().unwrap();
+    cluster.wait_quorum(2, within(60)).unwrap();
+    let client = Client::start(cluster, ClientOptions { more: 8, ..ClientOptions::default() }).unwrap();
+
+    // The logs of the earlier release get votes, a promotion and a rewind.
+    let first = cluster.node("node1");
+    let second = lose_primary(cluster, &client, first);
+    boot_and_upgrade(cluster, first, second, end);
+
+    // A member of each release votes.
+    let mut primary = lose_primary(cluster, &client, second);
+    boot_and_upgrade(cluster, second, primary, end);
+
+    // Only the third member runs the earlier release. It takes part in one more election, unless it is the primary.
+    let third =
+        cluster.nodes().iter().find(|node| ![first.name(), second.name()].contains(&node.name())).unwrap();
+    if primary.name() != third.name() {
+        let lost = primary;
+        primary = lose_primary(cluster, &client, lost);
+        boot(cluster, lost, primary);
+    }
+    if primary.name() == third.name() {
+        primary = lose_primary(cluster, &client, third);
+    } else {
+        cluster.cut_power(third).unwrap();
+    }
+    boot_and_upgrade(cluster, third, primary, end);
+
+    client.wait_acks(100, within(30)).unwrap();
+    assert_eq!(client.lost(primary).unwrap(), []);
+    println!("{} commits were acknowledged, and none was lost", client.stop().acked());
+    support::assert_same_contents(cluster);
+    assert_logs_replay(cluster);
+}
+
+#[test]
+#[ignore = "needs an earlier release: run `make upgrade-test`"]
+fn a_cluster_under_load_is_upgraded_after_clean_stops() {
+    upgrade_under_load(End::CleanStop);
+}
+
+#[test]
+#[ignore = "needs an earlier release: run `make upgrade-test`"]
+fn a_cluster_under_load_is_upgraded_after_power_cuts() {
+    upgrade_under_load(End::PowerCut);
+}
+
+#[test]
+#[ignore = "needs an earlier release: run `make upgrade-test`"]
+fn a_member_before_release_0_6_is_refused_with_the_upgrade_step() {
+    let old =
+        std::env::var_os("PGFO_UNSUPPORTED_BINARY").expect("PGFO_UNSUPPORTED_BINARY names release 0.5.0");
+    let cluster =
+        support::healthy(support::cluster_with_daemons().pgfo(&old).own_programs().default_mode().data(3));
+    let [node1, node2, node3] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
+    replace_daemon(node2);
+    let refusal =
+        "runs pgfo 0.5.0, which is too old for this release: upgrade every member to pgfo 0.6.0 first";
+    let is_shown = || {
+        let (_, status) = run(node2, &["status", "--json"]);
+        let log = std::fs::read_to_string(node2.daemon_log()).unwrap();
+        if status.contains(refusal) && log.contains(refusal) { Ok(()) } else { Err(status) }
+    };
+    cluster.wait_until("the refusal", within(20), is_shown).unwrap();
+    node1.query("CREATE TABLE notes ()").unwrap();
+
+    // This release opens the files of every earlier one.
+    replace_daemon(node3);
+    replace_daemon(node1);
+    await_healthy(&cluster, node1);
 }
 
 /// A cluster changes to quorum commit only after its last voter is upgraded, and only if the operator has chosen no mode.
@@ -186,9 +311,7 @@ fn members_of_two_releases_work_together() {
 #[ignore = "needs an earlier release: run `make upgrade-test`"]
 fn a_cluster_under_load_changes_to_quorum_commit_unless_a_mode_was_chosen() {
     let old = std::env::var_os("PGFO_OLD_BINARY").expect("PGFO_OLD_BINARY names the earlier release");
-    let has_modes =
-        std::process::Command::new(&old).args(["replication", "--help"]).output().unwrap().status.success();
-    for stays in [false, true].into_iter().filter(|stays| has_modes || !stays) {
+    for stays in [false, true] {
         let cluster = support::healthy(
             support::cluster_with_daemons().pgfo(&old).own_programs().default_mode().data(3),
         );
@@ -244,9 +367,6 @@ fn a_cluster_under_load_changes_to_quorum_commit_unless_a_mode_was_chosen() {
 #[ignore = "needs an earlier release: run `make upgrade-test`"]
 fn a_major_upgrade_of_the_earlier_release_is_aborted_or_finished() {
     let old = std::env::var_os("PGFO_OLD_BINARY").expect("PGFO_OLD_BINARY names the earlier release");
-    if !std::process::Command::new(&old).args(["upgrade", "--help"]).output().unwrap().status.success() {
-        return eprintln!("skipped: the earlier release has no `pgfo upgrade`");
-    }
     let ends = [
         (Some("running pg_upgrade"), &["--abort"][..], "15"),
         (Some("starting the new version"), &["--to 18", "--finish --yes"], "18"),
@@ -262,11 +382,7 @@ fn a_major_upgrade_of_the_earlier_release_is_aborted_or_finished() {
             Some(step) => major_upgrade::interrupt(Path::new(&old), node1, options, step),
             None => _ = major_upgrade::upgrade(node1, options, 0),
         }
-        for node in cluster.nodes() {
-            node.install_pgfo(Path::new(NEW)).unwrap();
-            node.stop_daemon().unwrap();
-            node.start_daemon().unwrap();
-        }
+        cluster.nodes().iter().for_each(replace_daemon);
         commands.iter().for_each(|options| _ = major_upgrade::upgrade(node1, options, 0));
         major_upgrade::assert_all_run(&cluster, major, &content);
     }

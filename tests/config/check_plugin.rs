@@ -31,7 +31,8 @@ fn answer(loss: u64, problems: &[(&str, &str)]) -> Value {
     json!({
         "cluster": "main", "member": "a", "primary": "a", "term": 4, "members": 3, "members_reachable": 3,
         "standbys_streaming": 2, "standbys_electable": 1, "level": "ok", "summary": "", "planned": [], "expected": [],
-        "failover": {"possible": true, "successor": "b", "loss_bytes": loss},
+        "failover": {"possible": true, "successor": "b", "loss_bytes": loss, "lossless": false, "would_not_start": [], "needs_standbys": false},
+        "replication": {}, "replay_backlogs": {},
         "problems": problems.iter().map(problem).collect::<Vec<_>>(),
     })
 }

@@ -42,7 +42,10 @@ fn members(config: &str) -> Vec<String> {
 
 #[test]
 fn repmgr_conf_becomes_a_configuration_however_it_was_saved() {
-    let windows: Vec<u8> = REPMGR.replace('\n', "\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let windows: Vec<u8> = format!("\u{feff}{}", REPMGR.replace('\n', "\r\n"))
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes)
+        .collect();
     let marked = ["\u{feff}".as_bytes(), REPMGR.as_bytes()].concat();
     let dir = files(&[
         ("repmgr.conf", REPMGR.as_bytes()),

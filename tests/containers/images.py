@@ -12,7 +12,7 @@ from harness import IMAGE, NEXT_IMAGE, eventually, run
 
 STAND_INS = Path(os.environ["PGFO_STAND_INS"])
 CONTAINERFILE = "dist/container/Containerfile"
-EARLIER_RELEASE, EARLIER_IMAGE = "7874d8cc", "localhost/pgfo:0.3.0"
+EARLIER_RELEASE, EARLIER_IMAGE = "9a1c262e", "localhost/pgfo:0.6.0"
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 BUILD_SECONDS_MAX = 3600
 

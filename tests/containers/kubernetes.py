@@ -358,12 +358,7 @@ def earlier_release(cluster: Kubernetes) -> None:
     values = {**VALUES, "image": {**VALUES["image"], "tag": images.EARLIER_IMAGE.split(":")[1]}}
     run("helm", "install", "db", str(chart), "--values", "-", "--wait", stdin=json.dumps(values))
     cluster.connect("db")
-    with cluster.step("upgrade a release of 0.3.0", promotions=1):
-        refusal = run("helm", "upgrade", "db", CHART, "--reuse-values", check=False)
-        expect("kubectl patch" in refusal.stderr, f"the earlier update strategy was accepted: {refusal.stderr}")
-        shell(refusal.stderr[refusal.stderr.index("kubectl patch"):])
-        refusal = run("helm", "upgrade", "db", CHART, "--reuse-values", check=False)
-        expect("needs an image of pgfo 0.4.0" in refusal.stdout + refusal.stderr, f"the earlier image was accepted: {refusal.stderr}")
+    with cluster.step("upgrade a release of 0.6.0", promotions=1):
         run("helm", "upgrade", "db", CHART, "--reuse-values", "--set", "image.tag=old", "--wait")
         cluster.healthy_members()
 

@@ -3,12 +3,12 @@
 
 use crate::replay_support;
 
-use pgfo_core::{CORE_REVISION, States};
+use pgfo_core::States;
 use pgfo_events::{Event, Incarnation, Observation, Record, Settings};
 use pgfo_log::retention::{
     LAYOUT, LogPoint, Unrecoverable, open_log, open_state, recover, seal_state, states_at,
 };
-use pgfo_log::{Checkpoint, Condition, EventLog, Hash, LogOptions, LogReader, PackOptions};
+use pgfo_log::{Checkpoint, Condition, EventLog, Hash, LogOptions, LogReader, Occasion, PackOptions};
 use pgfo_replay::Seq;
 use pgfo_simulator::{run_with_story, swarm};
 use replay_support::*;
@@ -135,7 +135,7 @@ fn the_newest_usable_checkpoint_is_where_recovery_begins() {
     let last = log.stats().last.0;
     for nearly in [last / 4, last / 2, last * 3 / 4] {
         let checkpoint = checkpoint_at(&log, &settings, nearly);
-        log.keep_checkpoint(&checkpoint).unwrap();
+        log.keep_checkpoint(&checkpoint, Occasion::Idle).unwrap();
         let recovered = recover(&log, &settings).unwrap();
         assert_eq!(recovered.from, Some(checkpoint.seq));
         assert_eq!(recovered.folded, last - checkpoint.seq.0);
@@ -150,6 +150,20 @@ fn the_newest_usable_checkpoint_is_where_recovery_begins() {
 }
 
 #[test]
+fn a_checkpoint_of_another_core_revision_takes_precedence_over_the_records_before_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let (settings, log, whole) = written(dir.path());
+    let checkpoint = checkpoint_at(&log, &settings, log.stats().last.0 / 2);
+    let mut states = open_state(&checkpoint).unwrap();
+    states.view.voting.term_frozen = pgfo_events::Term(77);
+    let state = serde_json::to_vec(&states).unwrap();
+    log.keep_checkpoint(&Checkpoint { core_revision: 4, state, ..checkpoint }, Occasion::Idle).unwrap();
+    let terms =
+        [&whole, &recover(&log, &settings).unwrap().states].map(|states| states.view.voting.term_frozen.0);
+    assert_eq!(terms, [2, 77]);
+}
+
+#[test]
 fn a_checkpoint_that_does_not_fit_is_passed_over() {
     let dir = tempfile::tempdir().unwrap();
     let (settings, log, whole) = written(dir.path());
@@ -160,14 +174,13 @@ fn a_checkpoint_that_does_not_fit_is_passed_over() {
     less["voter"].as_object_mut().unwrap().remove("stopping");
     let bad = [
         Checkpoint { layout: LAYOUT + 1, ..good.clone() },
-        Checkpoint { core_revision: CORE_REVISION + 1, ..good.clone() },
         Checkpoint { hash: Hash([1; 16]), ..good.clone() },
         Checkpoint { state: serde_json::to_vec(&more).unwrap(), ..good.clone() },
         Checkpoint { state: serde_json::to_vec(&less).unwrap(), ..good.clone() },
         Checkpoint { state: b"{".to_vec(), ..good.clone() },
     ];
     for (at, checkpoint) in bad.iter().enumerate() {
-        log.keep_checkpoint(checkpoint).unwrap();
+        log.keep_checkpoint(checkpoint, Occasion::Idle).unwrap();
         let recovered = recover(&log, &settings).unwrap();
         assert_eq!(recovered.from, None, "{at}");
         assert_eq!(recovered.unused[0].0, checkpoint.seq, "{at}");
@@ -175,8 +188,8 @@ fn a_checkpoint_that_does_not_fit_is_passed_over() {
     }
     // One of a record that is not flushed, or of another log, is not even kept.
     let ahead = Checkpoint { seq: Seq(1_000_000), ..good.clone() };
-    assert!(log.keep_checkpoint(&ahead).is_err());
-    assert!(log.keep_checkpoint(&Checkpoint { origin: Incarnation(1), ..good }).is_err());
+    assert!(log.keep_checkpoint(&ahead, Occasion::Idle).is_err());
+    assert!(log.keep_checkpoint(&Checkpoint { origin: Incarnation(1), ..good }, Occasion::Idle).is_err());
 }
 
 /// The first record of the block number `index`, once there is one: packing goes on while nothing is appended.

@@ -1,11 +1,13 @@
-//! A log that was recorded once replays for ever: every format that a daemon ever wrote stays readable, the
-//! decisions in it are derived again, and a member that starts over it is bound by what it was bound by.
-//! So does a checkpoint: a log that lost its oldest records has no other beginning.
+//! Every log and checkpoint that a daemon ever wrote stays readable, and a member that starts with it knows what it knew. Daemons
+//! on real PostgreSQL instances have recorded all of them.
 //!
-//! All were recorded by daemons on a real PostgreSQL: a primary was killed or frozen, another member was promoted.
-//! `UPDATE_GOLDEN=1` writes the texts and checkpoints that are missing; none that is there is ever written anew.
+//! `UPDATE_GOLDEN=1` rewrites the reports. It writes a state or a checkpoint only if it is missing, because those must come from a
+//! build that has the rules of their revision.
 
-use pgfo_core::{MemberView, States};
+use crate::durable::{self, Facts};
+use crate::replay_support::{self, assert_golden};
+use pgfo_cli::explain::ExplainArgs;
+use pgfo_core::{BASELINE_REVISION, MemberView, States};
 use pgfo_events::{Decision, Event, Observation, Record};
 use pgfo_log::analysis::{AuditOptions, Verdict, audit_reader};
 use pgfo_log::retention::{LAYOUT, LogPoint, open_state, seal_state};
@@ -58,7 +60,7 @@ fn bound_by(view: &MemberView) -> String {
     say("tenure", &view.leadership.tenure);
     say("lineage", &view.lineage());
     say("strayed", &view.origin().departure().is_unelected);
-    say("promotion_ordered", &view.inherited_promotion());
+    say("promotion_ordered", &view.promotion_ordered());
     say("promotion_failed_at", &view.leadership.promotion_failed_at);
     say("paused", &view.pauses.paused);
     say("resumed", &view.pauses.resumed);
@@ -77,12 +79,9 @@ fn every_recorded_format_replays() {
         let reader = LogReader::<Event>::open(&path).unwrap();
         let audit = audit_reader(reader, AuditOptions { all: false, story: true, receipts: false });
         let verdict = audit.verdict();
-        // The logs of the releases replay as identical. Earlier revisions decided differently, but every record must be readable.
-        let name = path.file_name().unwrap().to_string_lossy();
-        let is_unreleased = name.starts_with("format_1") || name.starts_with("revision_3");
-        let fine =
-            verdict == Verdict::Identical || is_unreleased && verdict == Verdict::DivergedFromOtherRevision;
-        assert!(fine, "{}: {}", path.display(), verdict.word());
+        let expected =
+            if audit.revisions[0] < BASELINE_REVISION { Verdict::NotDerived } else { Verdict::Identical };
+        assert_eq!(verdict, expected, "{}", path.display());
     }
 }
 
@@ -98,6 +97,87 @@ fn what_a_recorded_log_binds_to_stays() {
         let expected = std::fs::read_to_string(&golden).unwrap();
         assert_eq!(expected, found, "{}", golden.display());
     }
+}
+
+/// Returns the events that `pgfo replay` lists and the incidents that `pgfo explain` reports, without the verdict of the audit.
+fn report(log: &Path) -> String {
+    let logs = [log.to_owned()];
+    let (_, replayed) = replay_support::replay_json(&replay_support::args(&logs));
+    let mut text = String::new();
+    for line in replayed["logs"][0]["story"].as_array().unwrap() {
+        writeln!(text, "#{} {}", line["seq"], line["text"].as_str().unwrap()).unwrap();
+    }
+    let (_, explained, _) =
+        replay_support::explain(&ExplainArgs { all: true, ..replay_support::page_args(&logs) });
+    let incidents = explained.lines().skip_while(|line| !line.starts_with("Incident "));
+    incidents.fold(text, |text, line| text + line + "\n")
+}
+
+#[test]
+fn each_recorded_log_is_listed_and_explained_as_before() {
+    for path in kept("log") {
+        let name = path.file_stem().unwrap().to_string_lossy();
+        assert_golden(&format!("logs/{name}.report.txt"), &report(&path));
+    }
+}
+
+/// These facts change with nearly every heartbeat.
+const ROUTINE: [&str; 9] = [
+    "elected_until",
+    "lease",
+    "peers",
+    "primary_lsn",
+    "promise",
+    "promoter.number",
+    "quorum_commit.high_water",
+    "written",
+    "promoter.retry_at",
+];
+
+/// Returns the lines `RECORD FACT VALUE` for the changed facts, after each batch that changes more than routine facts.
+fn evidence(records: &[Record]) -> String {
+    let (mut text, mut written, mut states) = (String::new(), Facts::new(), fold(records, Seq(0)));
+    for batch in records.chunk_by(|_, next| next.cause.is_some()) {
+        states.fold(batch);
+        let (seq, facts) = (batch.last().unwrap().seq, durable::facts(&states));
+        let is_last = seq == records.last().unwrap().seq;
+        if is_last || durable::changed(&written, &facts).any(|name| !ROUTINE.contains(&name)) {
+            for name in durable::changed(&written, &facts) {
+                writeln!(text, "{} {name} {}", seq.0, facts.get(name).map_or("null", String::as_str))
+                    .unwrap();
+            }
+            written = facts;
+        }
+    }
+    text
+}
+
+/// Each `<log>.durable.txt` was written by a build that had the rules of the log's core revision.
+#[test]
+fn each_recorded_log_recovers_the_state_that_its_release_had() {
+    let mut differences = Vec::new();
+    for path in kept("log") {
+        let (records, golden) = (records(&path), path.with_extension("durable.txt"));
+        if update() && !golden.exists() {
+            std::fs::write(&golden, evidence(&records)).unwrap();
+        }
+        let text = std::fs::read_to_string(&golden).unwrap();
+        let lines: Vec<Vec<&str>> = text.lines().map(|line| line.splitn(3, ' ').collect()).collect();
+        assert!(!lines.is_empty(), "{}", golden.display());
+        let (mut had, mut states) = (Facts::new(), fold(&records, Seq(0)));
+        let mut batches = records.chunk_by(|_, next| next.cause.is_some()).peekable();
+        for changes in lines.chunk_by(|one, next| one[0] == next[0]) {
+            had.extend(changes.iter().map(|line| (line[1].to_owned(), line[2].to_owned())));
+            had.retain(|_, value| value != "null");
+            let seq = Seq(changes[0][0].parse().unwrap());
+            while let Some(batch) = batches.next_if(|batch| batch[0].seq <= seq) {
+                states.fold(batch);
+            }
+            let found = durable::unsafe_differences(&had, &durable::facts(&states));
+            differences.extend(found.iter().map(|what| format!("{}, record {seq}: {what}", path.display())));
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
 /// Each is named `<log>.<record>.layout_<N>.checkpoint`; once its layout is superseded it still has to open.

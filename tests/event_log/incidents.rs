@@ -346,7 +346,7 @@ fn limits() -> Limits {
 }
 
 /// Lets a keeper see the whole log, and ends it.
-fn keep(dir: &Path) {
+pub(crate) fn keep(dir: &Path) {
     let log = Arc::new(EventLog::<Event>::open(dir, LogOptions::default()).unwrap().log);
     let keeper = Keeper::start(KeeperConfig {
         log: log.clone(),
@@ -376,6 +376,30 @@ fn the_keeper_writes_each_incident_once() {
     keep(&log);
     assert_eq!(list(&log.join(INCIDENTS_DIR)).unwrap(), found);
     assert_eq!(std::fs::metadata(&file.path).unwrap().modified().unwrap(), before);
+}
+
+#[test]
+fn a_clean_stop_during_an_incident_writes_a_checkpoint_and_loses_no_part_of_the_incident() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = long_failover();
+    let expected = whole(&write(&mut cluster, NODE2, &dir.path().join("whole")));
+    let log = write(&mut long_failover_until(1), NODE2, dir.path());
+    keep(&log);
+    assert_eq!(list(&log.join(INCIDENTS_DIR)).unwrap(), []);
+
+    let opened = EventLog::<Event>::open(&log, LogOptions::default()).unwrap().log;
+    let recovered = pgfo_log::retention::recover(&opened, &cluster.node(NODE2).settings).unwrap();
+    assert_eq!((recovered.from, recovered.folded), (Some(opened.stats().last), 0));
+    let later: Vec<_> =
+        cluster.node(NODE2).records().filter(|record| Some(record.seq) > recovered.from).cloned().collect();
+    for batch in later.chunk_by(|_, next| next.cause.is_some()) {
+        opened.append(batch.to_vec(), pgfo_log::Durability::Flushed).unwrap().wait().unwrap();
+    }
+    opened.close().unwrap();
+    keep(&log);
+    let [file] = &list(&log.join(INCIDENTS_DIR)).unwrap()[..] else { panic!("one incident was expected") };
+    let first = pgfo_log::LogReader::<Event>::open(&file.path).unwrap().first();
+    assert_eq!((&file.name, first), (&IncidentName::of(&expected[0]), expected[0].first));
 }
 
 #[test]

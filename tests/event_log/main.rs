@@ -1,6 +1,7 @@
 //! The event log: written, damaged, audited, and told.
 
 mod checkpoints;
+mod durable;
 mod explain;
 mod explain_bounds;
 mod explain_clocks;
@@ -13,6 +14,7 @@ mod explain_signs;
 mod explain_tries;
 mod explain_why_not;
 mod extensions;
+mod golden_directories;
 mod golden_logs;
 mod incident_export;
 mod incidents;

@@ -1,23 +1,25 @@
-//! The releases in `tests/releases.txt` keep their core revisions, and this build derives the decisions in their logs again.
+//! The releases in `tests/releases.txt` keep their core revisions. This build recovers their state from their logs, and derives the
+//! decisions of the last one again.
 
-use pgfo_core::CORE_REVISION;
-use pgfo_events::Event;
+use crate::durable;
+use pgfo_core::{BASELINE_REVISION, CORE_REVISION, States};
+use pgfo_events::{Decision, Event, Observation, Record};
 use pgfo_log::LogReader;
 use pgfo_log::analysis::{AuditOptions, Verdict, audit_reader};
-use serde_json::Value;
+use pgfo_log::retention::open_state;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The seeds that each release simulates. Quorum commit appears from seed 100 on.
 const SEEDS: std::ops::Range<usize> = 100..300;
 
-struct Release {
-    commit: &'static str,
+pub(crate) struct Release {
+    pub(crate) commit: &'static str,
     version: &'static str,
-    revision: u32,
+    pub(crate) revision: u32,
 }
 
-fn releases() -> Vec<Release> {
+pub(crate) fn releases() -> Vec<Release> {
     let lines = include_str!("../releases.txt").lines().filter(|line| !line.starts_with('#'));
     let parse = |line: &'static str| match line.split_whitespace().collect::<Vec<_>>()[..] {
         [commit, version, revision] => Release { commit, version, revision: revision.parse().unwrap() },
@@ -55,54 +57,86 @@ fn executable_of(release: &Release) -> PathBuf {
     Path::new(output(Command::new(script).arg(release.commit)).trim()).join("pgfo")
 }
 
-/// Returns how many decisions an executable does not derive again, and the numbers of the first such records.
-fn differing_records(executable: &Path, log: &Path) -> (u64, Vec<u64>) {
-    let replay = Command::new(executable).args(["replay", "--json"]).arg(log).output().unwrap();
-    let report: Value = serde_json::from_slice(&replay.stdout).unwrap_or_else(|_| panic!("{replay:?}"));
-    let divergences = report["logs"][0]["divergences"].as_array().unwrap().iter();
-    (
-        report["logs"][0]["divergence_count"].as_u64().unwrap(),
-        divergences.map(|it| it["seq"].as_u64().unwrap()).collect(),
-    )
+/// Returns the state that a release's own rules give before the batch that begins at `record`.
+fn state_before(executable: &Path, log: &Path, record: &Record, dir: &Path) -> States {
+    let (file, seq) = (dir.join("state.pgfo"), record.seq.0.to_string());
+    output(
+        Command::new(executable)
+            .args(["incident", "export", "--from", &seq, "--to", &seq, "--out"])
+            .arg(&file)
+            .arg(log),
+    );
+    let states = open_state(LogReader::<Event>::open(&file).unwrap().checkpoint().unwrap()).unwrap();
+    std::fs::remove_file(file).unwrap();
+    states
 }
 
-/// Lets a release write the logs of the seeds, and replays each. Some early changes of the rules did not keep the previous behavior
-/// for old logs, so a decision may differ, but only if the `last` release reports that too.
-fn replay_logs(Release { commit, version, revision }: &Release, executable: &Path, last: &Path) {
-    let (mut logs, mut decisions, mut differing) = (0, 0, 0);
+/// Compares the recovered state with the release's own at the last batch, and after the last order to promote, to fence and to follow.
+fn compare_states(executable: &Path, log: &Path, records: &[Record], dir: &Path) -> usize {
+    let Event::Observed(Observation::ProcessStarted(start)) = &records[0].event else {
+        panic!("{:?}", records[0])
+    };
+    let batches: Vec<&[Record]> = records.chunk_by(|_, next| next.cause.is_some()).collect();
+    let after_last = |is_order: fn(&Decision) -> bool| {
+        let has_order =
+            |record: &Record| matches!(&record.event, Event::Decided(decision) if is_order(decision));
+        batches.iter().rposition(|batch| batch.iter().any(has_order)).map(|at| at + 1)
+    };
+    let samples = [
+        after_last(|decision| matches!(decision, Decision::PromotionOrderedOf { .. })),
+        after_last(|decision| matches!(decision, Decision::FenceOrdered { .. })),
+        after_last(|decision| matches!(decision, Decision::FollowOrdered { .. })),
+        Some(batches.len() - 1),
+    ];
+    let (mut states, mut compared) = (States::new(&start.settings), 0);
+    for (at, batch) in batches.iter().enumerate() {
+        if at > 0 && samples.contains(&Some(at)) {
+            let had = durable::facts(&state_before(executable, log, &batch[0], dir));
+            let differences = durable::unsafe_differences(&had, &durable::facts(&states));
+            assert_eq!(differences, [""; 0], "{executable:?}, {log:?}, before {}", batch[0].seq);
+            compared += 1;
+        }
+        states.fold(batch);
+    }
+    compared
+}
+
+/// Lets a release write the logs of the seeds. Each is audited, and recovered from its first record.
+fn check_logs(release: &Release, executable: &Path) {
+    let Release { commit, version, revision } = release;
+    let expected = if *revision < BASELINE_REVISION { Verdict::NotDerived } else { Verdict::Identical };
+    let (mut logs, mut decisions, mut states) = (0, 0, 0);
     for seed in SEEDS {
         let dir = tempfile::tempdir().unwrap();
+        let written = dir.path().join(format!("seed-{seed}"));
         output(
-            Command::new(executable).args(["simulate", "--seed", &seed.to_string(), "--out"]).arg(dir.path()),
+            Command::new(executable).args(["simulate", "--seed", &seed.to_string(), "--out"]).arg(&written),
         );
-        for log in std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path()) {
-            let reader = LogReader::<Event>::open(&log).unwrap();
-            let audit = audit_reader(reader, AuditOptions { all: false, story: false, receipts: false });
-            let place = format!("{commit}, seed {seed}, {}: {:?}", log.display(), audit.divergences.first());
+        for log in std::fs::read_dir(written).unwrap().map(|entry| entry.unwrap().path()) {
+            let records: Vec<Record> = LogReader::<Event>::open(&log).unwrap().map(Result::unwrap).collect();
+            let options = AuditOptions { all: false, story: true, receipts: false };
+            let audit = audit_reader(records.iter().cloned().map(Ok), options);
+            let place = format!("{commit}, {}: {:?}", log.display(), audit.divergences.first());
+            assert_eq!((audit.verdict(), &audit.revisions[..]), (expected, &[*revision][..]), "{place}");
+            assert_eq!(audit.underived.is_empty(), expected == Verdict::Identical, "{place}");
             (logs, decisions) = (logs + 1, decisions + audit.decisions_checked);
-            assert_eq!(audit.revisions, [*revision], "{place}");
-            if audit.verdict() != Verdict::Identical {
-                assert_eq!(audit.verdict(), Verdict::DivergedFromOtherRevision, "{place}");
-                let found = differing_records(Path::new(env!("CARGO_BIN_EXE_pgfo")), &log);
-                assert_eq!(found, differing_records(last, &log), "{place}");
-                differing += 1;
-            }
+            states += compare_states(executable, &log, &records, dir.path());
         }
     }
     println!(
-        "{version} ({commit}): replayed {decisions} decisions in {logs} logs; {differing} logs differ as they do in the last release"
+        "{version} ({commit}): compared {states} states and derived {decisions} decisions in {logs} logs"
     );
-    assert!(logs >= 2 * SEEDS.len() && decisions > 0);
+    assert!(logs >= 2 * SEEDS.len() && states >= logs);
 }
 
 #[test]
 #[ignore = "needs the earlier releases: run `make upgrade-test`"]
-fn the_logs_of_each_release_replay_as_before() {
+fn the_logs_of_each_release_recover_its_state() {
     let releases = releases();
     let executables: Vec<PathBuf> = releases.iter().map(executable_of).collect();
     std::thread::scope(|scope| {
         for (release, executable) in releases.iter().zip(&executables) {
-            scope.spawn(|| replay_logs(release, executable, executables.last().unwrap()));
+            scope.spawn(|| check_logs(release, executable));
         }
     });
 }

@@ -4,8 +4,8 @@ use crate::replay_support;
 
 use pgfo_cli::replay::ReplayArgs;
 use pgfo_cli::replay::WhatIfArgs;
-use pgfo_core::{BootNanos, CORE_REVISION, Role, States};
-use pgfo_events::{Actor, Deadline, Decision, Event, Lsn, Observation, Record};
+use pgfo_core::{BASELINE_REVISION, BootNanos, CORE_REVISION, Role, States};
+use pgfo_events::{Actor, Capabilities, Deadline, Decision, Event, Lsn, Observation, Record};
 use pgfo_host::exit::Exit;
 use pgfo_log::analysis::{AuditOptions, Bound, Verdict, audit_reader, audit_with};
 use pgfo_log::{Damage, DamageKind, EventLog, LogOptions, LogReader};
@@ -129,22 +129,61 @@ fn only_the_first_divergences_are_shown() {
 }
 
 #[test]
-fn another_core_revision_may_differ() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::new();
-    cluster.node(NODE2).core_revision = CORE_REVISION + 6;
-    cluster.begin();
-    let log = write(&mut cluster, NODE2, &dir.path().join("same"));
-    assert_eq!(replay(&args(&[log])).0, Exit::Ok, "recorded by another revision, but nothing differs");
-    for record in cluster.node(NODE2).records_mut() {
-        if let Event::Decided(Decision::VoteGranted { loss_bytes, .. }) = &mut record.event {
-            *loss_bytes = 99;
+fn only_the_decisions_of_this_and_the_last_core_revision_are_derived() {
+    let replay_altered = |core_revision| {
+        let dir = tempfile::tempdir().unwrap();
+        let mut cluster = Cluster::new();
+        cluster.node(NODE2).core_revision = core_revision;
+        cluster.begin();
+        for record in cluster.node(NODE2).records_mut() {
+            if let Event::Decided(Decision::VoteGranted { loss_bytes, .. }) = &mut record.event {
+                *loss_bytes = 99;
+            }
         }
+        replay(&args(&[write(&mut cluster, NODE2, dir.path())]))
+    };
+    for revision in [BASELINE_REVISION - 1, CORE_REVISION + 1] {
+        let (exit, out, _) = replay_altered(revision);
+        assert!(
+            exit == Exit::Ok && out.contains("node2: intact: 50 records, no decision re-derived"),
+            "{out}"
+        );
+        assert!(out.contains(&format!("decisions of core revision {revision} not re-derived")), "{out}");
     }
-    let log = write(&mut cluster, NODE2, &dir.path().join("other"));
-    let (exit, out, _) = replay(&args(&[log]));
-    assert_eq!(exit, Exit::OtherRevision, "{out}");
-    assert!(out.contains(&format!("recorded by core revision {}", CORE_REVISION + 6)), "{out}");
+    for revision in BASELINE_REVISION..CORE_REVISION {
+        let (exit, out, _) = replay_altered(revision);
+        assert_eq!(exit, Exit::OtherRevision, "{out}");
+        assert!(out.contains(&format!("recorded by core revision {revision}")), "{out}");
+    }
+}
+
+/// The last release treated such a member by rules that are gone.
+#[test]
+fn a_decision_that_differs_beside_a_member_without_the_required_capabilities_counts_as_not_derived() {
+    let audit_altered = |capabilities| {
+        let mut cluster = Cluster::new();
+        cluster.node(NODE2).core_revision = BASELINE_REVISION;
+        cluster.begin();
+        cluster.observe(
+            NODE2,
+            Actor::PeerLink,
+            Observation::PeerCapabilities { member: NODE3, capabilities },
+        );
+        (0..3).for_each(|_| cluster.heartbeat(NODE2));
+        let mut records: Vec<Record> = cluster.node(NODE2).records().cloned().collect();
+        let sent = records.iter_mut().rev().filter_map(|record| match &mut record.event {
+            Event::Decided(Decision::HeartbeatSent(heartbeat)) => Some(heartbeat),
+            _ => None,
+        });
+        sent.skip(1).take(1).for_each(|heartbeat| Arc::make_mut(heartbeat).priority = 7);
+        let audit = audit_reader(items(&records), KEEP);
+        let underived: u64 = audit.underived.iter().map(|part| part.decisions).sum();
+        let recorded = records.iter().filter(|record| record.cause.is_some()).count() as u64;
+        assert_eq!(audit.decisions_checked + underived, recorded);
+        (audit.verdict(), underived)
+    };
+    assert_eq!(audit_altered(Capabilities::BASELINE), (Verdict::DivergedFromOtherRevision, 0));
+    assert_eq!(audit_altered(Capabilities::default()), (Verdict::Identical, 1));
 }
 
 #[test]

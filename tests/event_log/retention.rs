@@ -10,7 +10,7 @@ use pgfo_core::{BootNanos, Nanos, Role, roles};
 use pgfo_events::{Actor, Event, Observation, Record};
 use pgfo_host::exit::Exit;
 use pgfo_log::retention::{IncidentLimits, Limits, STORE_SHARE, open_log, recover, retain, seal_state};
-use pgfo_log::{AppendRefused, Condition, Durability, EventLog, LogOptions, PackOptions};
+use pgfo_log::{AppendRefused, Condition, Durability, EventLog, LogOptions, Occasion, PackOptions};
 use pgfo_replay::{Batch, Ensemble, Seq, WallNanos};
 use replay_support::*;
 use std::path::Path;
@@ -80,7 +80,9 @@ impl Idle {
     fn upkeep(&self, limits: &Limits) {
         let now = recover(&self.log, &self.settings).unwrap();
         let place = now.place.unwrap();
-        self.log.keep_checkpoint(&seal_state(&now.states, place, self.log.origin()).unwrap()).unwrap();
+        self.log
+            .keep_checkpoint(&seal_state(&now.states, place, self.log.origin()).unwrap(), Occasion::Idle)
+            .unwrap();
         retain(&self.log, &self.settings, place.seq, WallNanos(self.wall), limits).unwrap();
     }
 }

@@ -5,7 +5,9 @@ use crate::replay_support;
 
 use pgfo_cli::replay::ReplayArgs;
 use pgfo_cli::replay::WhatIfArgs;
+use pgfo_events::{Event, Observation, Record};
 use pgfo_host::exit::Exit;
+use pgfo_log::{Durability, EventLog, LogOptions, LogReader};
 use replay_support::*;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -21,9 +23,25 @@ fn recorded_as(which: &str) -> Vec<PathBuf> {
     ["node1", "node2", "node3"].map(|node| dir.join(format!("{which}_{node}.log"))).into()
 }
 
-/// A later core may decide otherwise than the one that recorded: that outranks an outcome that is worse.
-fn is(exit: Exit, expected: Exit) -> bool {
-    exit == expected || exit == Exit::OtherRevision
+/// The same logs, marked with the last release's core revision. The recorded part is computed only for rules that this build has,
+/// and it compares two runs of them on the real observations.
+fn relabelled(dir: &Path) -> Vec<PathBuf> {
+    let copy = |original: PathBuf| {
+        let mut records: Vec<Record> =
+            LogReader::<Event>::open(&original).unwrap().map(Result::unwrap).collect();
+        let Event::Observed(Observation::ProcessStarted(start)) = &mut records[0].event else {
+            panic!("{original:?}")
+        };
+        start.core_revision = pgfo_core::BASELINE_REVISION;
+        let path = dir.join(original.file_stem().unwrap());
+        let log = EventLog::<Event>::open(&path, LogOptions::default()).unwrap().log;
+        for batch in records.chunk_by(|_, next| next.cause.is_some()) {
+            log.append(batch.to_vec(), Durability::Flushed).unwrap().wait().unwrap();
+        }
+        log.close().unwrap();
+        path
+    };
+    recorded().into_iter().map(copy).collect()
 }
 
 fn what_if(logs: &[PathBuf], changes: &[&str]) -> ReplayArgs {
@@ -46,19 +64,31 @@ fn part<'a>(case: &'a Value, member: &str) -> &'a Value {
 
 #[test]
 fn the_same_configuration_changes_nothing() {
-    // As the first release recorded it.
-    let (exit, case) = answer(&recorded_as("revision_4"), &["lease.duration=5s", "escalation.attempts=3"]);
+    let dir = tempfile::tempdir().unwrap();
+    let crash = json!({ "at_ms": 15_000, "fault": { "KillPostgres": { "member": 0 } } });
+    let scenario = json!({ "members": [{}, {}, {}], "faults": [crash], "heal_at_ms": 20_000, "end_at_ms": 30_000, "live": false });
+    let (exit, case) =
+        answer(&[simulated(&scenario, dir.path())], &["lease.duration=5s", "escalation.attempts=3"]);
+    assert_eq!(exit, Exit::Ok, "{case:#}");
     for member in ["node1", "node2", "node3"] {
-        assert_eq!(part(&case, member)["differs_at"], Value::Null, "{case:#}");
+        let part = part(&case, member);
+        assert_eq!((&part["differs_at"], &part["not_derived"]), (&Value::Null, &Value::Null), "{case:#}");
     }
-    assert!(is(exit, Exit::Ok), "{case:#}");
     assert_eq!(case["modelled_as_recorded"], case["modelled_what_if"], "{case:#}");
     assert_eq!(case["fault"], "the postmaster of node1 exited");
 }
 
 #[test]
+fn an_incident_of_an_older_release_is_only_modelled() {
+    let (exit, out, _) = replay(&what_if(&recorded_as("revision_4"), &["node2.failover.priority=0"]));
+    assert!(out.contains("node2: not replayed: this needs the release that recorded the incident"), "{out}");
+    assert!(exit == Exit::Ok && out.contains("modelled, what if    8 of 8     node3"), "{out}");
+}
+
+#[test]
 fn a_member_that_may_not_run_for_election_leaves_it_to_the_other() {
-    let (exit, case) = answer(&recorded(), &["node2.failover.priority=0"]);
+    let dir = tempfile::tempdir().unwrap();
+    let (_, case) = answer(&relabelled(dir.path()), &["node2.failover.priority=0"]);
     let node2 = part(&case, "node2");
     let would = node2["what_if"]["text"].as_str().unwrap();
     assert!(would.starts_with("node2 does not run for election: priority is 0"), "{would}");
@@ -76,7 +106,6 @@ fn a_member_that_may_not_run_for_election_leaves_it_to_the_other() {
         (&case["modelled_what_if"]["promoted"], &case["modelled_what_if"]["who"]),
         (&8.into(), &"node3".into())
     );
-    assert!(is(exit, Exit::Ok), "{case:#}");
 }
 
 #[test]
@@ -111,7 +140,9 @@ fn fewer_massages_conclude_earlier_by_what_the_record_shows() {
 
 #[test]
 fn a_silent_a_slow_and_an_absent_member() {
-    let (exit, case) = answer(&recorded(), &["drop=node3"]);
+    let dir = tempfile::tempdir().unwrap();
+    let logs = relabelled(dir.path());
+    let (_, case) = answer(&logs, &["drop=node3"]);
     let node2 = part(&case, "node2");
     // It would have waited for node3's testimony until the time-out of 150 ms.
     assert_eq!((&node2["differs_at"], &node2["assumed"]), (&61.into(), &true.into()), "{node2:#}");
@@ -119,9 +150,9 @@ fn a_silent_a_slow_and_an_absent_member() {
     assert!((-150_000_000..-100_000_000).contains(&later), "{later}");
     assert_eq!(case["modelled_what_if"]["promoted"], 8, "{case:#}");
     assert_eq!(case["worse"], json!(["later"]), "{case:#}");
-    assert!(is(exit, Exit::Degraded), "{case:#}");
+    assert_eq!(answer(&recorded(), &["drop=node3"]).0, Exit::Degraded);
 
-    let (_, case) = answer(&recorded(), &["delay=node2:300ms"]);
+    let (_, case) = answer(&logs, &["delay=node2:300ms"]);
     let node1 = part(&case, "node1");
     assert_eq!(
         (&node1["differs_at"], &node1["earlier_by_ns"]),
@@ -132,22 +163,22 @@ fn a_silent_a_slow_and_an_absent_member() {
     assert_ne!(part(&case, "node2")["differs_at"], Value::Null, "{case:#}");
 
     // Nobody answers what nobody heard it ask: it does not win.
-    let (_, case) = answer(&recorded(), &["drop=node2"]);
+    let (_, case) = answer(&logs, &["drop=node2"]);
     let node2 = part(&case, "node2");
     assert_ne!(node2["differs_at"], Value::Null, "{node2:#}");
 
     // What the others tell of node2's term would not have been.
     for change in ["remove=node2", "drop=node2"] {
-        let (_, case) = answer(&recorded(), &[change]);
+        let (_, case) = answer(&logs, &[change]);
         let reported = case["recorded"].to_string();
         assert!(!reported.contains("node2 is the primary"), "{change}: {case:#}");
     }
 
-    let (_, case) = answer(&recorded(), &["remove=node3"]);
+    let (_, case) = answer(&logs, &["remove=node3"]);
     assert_eq!(case["recorded"].as_array().unwrap().len(), 2, "node3 is not there to decide: {case:#}");
     assert_eq!(case["modelled_what_if"]["who"], "node2", "{case:#}");
     for change in ["remove=node3", "node3.votes=false"] {
-        let (_, case) = answer(&recorded(), &[change]);
+        let (_, case) = answer(&logs, &[change]);
         let reported = case["recorded"].to_string();
         assert!(
             !reported.contains("of 3 voters") || reported.contains("of 2 voters"),
@@ -541,13 +572,14 @@ fn a_set_without_an_incident_is_a_line_and_no_error() {
 
 #[test]
 fn one_log_alone_is_recorded_only() {
-    let logs = recorded();
-    let (exit, out, _) = replay(&what_if(&logs[2..], &["rank_delay=50ms"]));
+    let dir = tempfile::tempdir().unwrap();
+    let (_, out, _) = replay(&what_if(&relabelled(dir.path())[2..], &["rank_delay=50ms"]));
     assert!(out.contains("node3: decisions are the same until record #64"), "{out}");
     assert!(out.contains("this decision would have been made 150.0 ms earlier"), "{out}");
     assert!(out.contains("not modelled: the event log of node2 is missing"), "{out}");
     assert!(out.ends_with("0 of 1 outcomes worse, 1 unknown\n"), "{out}");
-    assert!(is(exit, Exit::Degraded), "an outcome that is not known does not pass");
+    let (exit, ..) = replay(&what_if(&recorded()[2..], &["rank_delay=50ms"]));
+    assert_eq!(exit, Exit::Degraded, "an outcome that is not known does not pass");
 }
 
 /// A configuration of these members, as one writes it.
@@ -611,7 +643,7 @@ fn several_sets_of_logs_against_one_configuration() {
     let cases = json["cases"].as_array().unwrap();
     assert_eq!(cases.len(), 2, "{json:#}");
     assert!(cases.iter().all(|c| c["modelled_what_if"]["promoted"] == 8), "{json:#}");
-    assert!(is(exit, Exit::Ok) && json["exit"] == exit.code(), "{json:#}");
+    assert!(exit == Exit::Ok && json["exit"] == exit.code(), "{json:#}");
     let (_, table, _) = replay(&what_if(&sets, &["rank_delay=300ms"]));
     assert_eq!(table.lines().filter(|l| l.contains("modelled, what if")).count(), 2, "{table}");
     assert!(table.ends_with("no outcome is worse\n"), "{table}");

@@ -341,7 +341,7 @@ async fn a_release_needs_a_sealed_and_empty_data_directory() {
     bed.stop_postgres();
     assert_eq!(release().await.unwrap(), Reply::Refused(Refusal::NotSealed));
     assert!(!seal::is_sealed(&bed.data_dir()).unwrap(), "asking for a release seals nothing");
-    assert_eq!(ask(&daemon.client, Request::SealOnly).await.unwrap(), Reply::Ok);
+    std::fs::write(bed.data_dir().join("standby.signal"), "").unwrap();
     bed.start_postgres();
     assert!(matches!(release().await.unwrap(), Reply::Refused(Refusal::ProcessesLeft { .. })));
     bed.stop_postgres();

@@ -6,7 +6,7 @@ use pgfo_core::Nanos;
 use pgfo_postgres::guard::SuspensionCost;
 use pgfo_postgres::guard::procs::MANY_PROCESSES;
 use pgfo_postgres::guard::protocol::{Notice, ProcessId, Reply, Request};
-use pgfo_system::os::ProcessStat;
+use pgfo_system::proc;
 use pgfo_system::wait::Wait;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use std::collections::BTreeSet;
@@ -37,10 +37,7 @@ async fn suspend_and_fence(count: usize, crashes: bool) {
     println!("the suspension took {}, and the estimate was {}", Nanos(now().nanos_since(since)), cost.takes);
     for pid in bed.processes() {
         // A process with a pending SIGSTOP is runnable, or waits for the disk.
-        assert!(
-            ProcessStat::read(pid).unwrap().is_none_or(|stat| stat.state != 'S'),
-            "{pid} was not stopped"
-        );
+        assert!(proc::stat(pid).unwrap().is_none_or(|stat| stat.state != 'S'), "{pid} was not stopped");
     }
     let resume = Request::Resume { since, deadline: after(500_000) };
     assert_eq!(ask(&daemon.client, resume).await.unwrap(), Reply::Ok);

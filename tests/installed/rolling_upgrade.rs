@@ -1,14 +1,14 @@
-//! The package of an earlier release is upgraded, and `pgfo harden` reduces its privileges. `make upgrade-test` runs this test.
+//! The package of an earlier release is upgraded. `make upgrade-test` runs these tests.
 
 use crate::hosts::{self, Hosts, Layout};
 use crate::least_privilege::assert_least_privilege;
 use crate::quick_start::MADE;
-use crate::support::{HEALTHY_WITHIN, carry, invite, invite_witness, postmaster, refused, upgrade};
+use crate::support::{HEALTHY_WITHIN, carry, invite, invite_witness, upgrade};
 use std::path::PathBuf;
 
 #[test]
 #[ignore = "needs an earlier release: run `make upgrade-test`"]
-fn an_existing_cluster_is_hardened_while_it_runs() {
+fn an_upgraded_cluster_changes_to_quorum_commit_and_keeps_its_least_privileges() {
     let (dir, old) = (tempfile::tempdir().unwrap(), std::env::var("PGFO_OLD_PACKAGE").unwrap());
     let hosts = Hosts::boot(&["node1", "node2", "witness1", "node4"], old.as_ref());
     for host in MADE {
@@ -18,19 +18,11 @@ fn an_existing_cluster_is_hardened_while_it_runs() {
     invite(&hosts, "node2", "");
     hosts.run("node1", "pgfo invite witness1 --address 10.0.0.9 --witness > witness1.invite");
     carry(&hosts, "node1", "witness1");
-    hosts.run("witness1", "pgfo join witness1.invite; cp /etc/pgfo/pgpass former");
-    // A release that has this command sets up a cluster that does not need it.
-    let needs_hardening = !hosts.try_run("node1", "pgfo harden --help").status.success();
+    hosts.run("witness1", "pgfo join witness1.invite");
     upgrade(&hosts, "node2", dir.path());
-    if needs_hardening {
-        refused(&hosts, "node2", "pgfo harden --yes", 5, "upgrade it first");
-    }
     upgrade(&hosts, "node1", dir.path());
     hosts.copy(&hosts::package(dir.path(), Some("99")), "witness1", "/root/newer.deb");
     hosts.run("witness1", "dpkg -i newer.deb");
-    if needs_hardening {
-        harden(&hosts);
-    }
     // No mode was chosen, so the cluster changes to quorum commit. Its witness still holds no data.
     let has_copies = "pgfo status --json | jq .replication.copies | grep -x 2 && pgfo status";
     hosts.await_run("node1", "healthy with quorum commit", has_copies, HEALTHY_WITHIN);
@@ -118,35 +110,4 @@ fn both_packages_are_upgraded_while_clients_write() {
         HEALTHY_WITHIN,
     );
     assert!(committed > 0 && rows(&hosts, "node2") >= committed);
-}
-
-fn harden(hosts: &Hosts) {
-    hosts.await_run(
-        "witness1",
-        "given a hint",
-        "pgfo status > status && grep 'pgfo harden' status",
-        HEALTHY_WITHIN,
-    );
-
-    let state = || {
-        (
-            ["node1", "node2"].map(|host| postmaster(hosts, host)),
-            hosts.run("node1", "pgfo status --json | jq .term"),
-        )
-    };
-    let before = state();
-    hosts.run("node2", "pgfo harden --dry-run --json | jq -e '.changed == false and .changes != []'");
-    hosts.run("node2", "pgfo harden --yes --json | jq -e .changed");
-    hosts.run("node1", "pgfo harden --yes --json | jq -e '.changed == false'");
-    for host in MADE {
-        hosts.await_run(
-            host,
-            "hardened",
-            "pgfo status > status && ! grep 'pgfo harden' status",
-            HEALTHY_WITHIN,
-        );
-    }
-    assert_eq!(state(), before);
-    let former = "PGPASSFILE=former psql -w -h 10.0.0.1 -U pgfo postgres -c ''";
-    refused(hosts, "witness1", former, 2, "password authentication failed");
 }

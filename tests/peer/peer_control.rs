@@ -26,10 +26,10 @@ fn place() -> (tempfile::TempDir, PathBuf) {
 
 /// Answers as a daemon would.
 async fn daemon(mut incoming: mpsc::Receiver<Incoming>) {
-    while let Some(Incoming { request, uid, reply }) = incoming.recv().await {
+    while let Some(Incoming { request, reply }) = incoming.recv().await {
         let _gone = match request {
-            Request::Status => reply.done(json!({ "term": 3, "uid": uid })),
-            Request::Adopt { name, .. } => {
+            Request::Status => reply.done(json!({ "term": 3 })),
+            Request::CheckStart { name } => {
                 reply.error(ControlError::new("no-such-member", format!("no \"{name}\""), "see status"))
             }
             Request::Export { from, .. } => {
@@ -71,8 +71,7 @@ async fn requests_are_answered_by_value_by_stream_and_by_error() {
         let mut client = Client::connect(path).unwrap();
         let status = client.call(&Request::Status).unwrap();
         assert_eq!(status["term"], 3);
-        assert_eq!(status["uid"], rustix::process::getuid().as_raw());
-        let error = client.call(&Request::Adopt { name: "x".to_owned(), confirmed: false }).unwrap_err();
+        let error = client.call(&Request::CheckStart { name: "x".to_owned() }).unwrap_err();
         assert!(matches!(error, ClientError::Refused(e) if e.code == "no-such-member"));
         let (mut items, mut bytes) = (0, 0);
         let end = client.stream(&Request::Export { from: Seq(4), to: None }, |part| {
@@ -155,32 +154,6 @@ async fn a_command_asks_again_for_its_outcome_and_exits_accordingly() {
 }
 
 #[tokio::test]
-async fn a_command_works_with_the_daemon_of_an_earlier_release() {
-    let (dir, path) = place();
-    let (_server, mut incoming) = ControlServer::start(&path).unwrap();
-    let resuming = command(dir.path(), &["resume"]);
-    let unknown = ControlError::new("bad-request", "unknown variant `submit`", "upgrade");
-    incoming.recv().await.unwrap().reply.error(unknown).unwrap();
-    for (expected, answer) in [
-        (Request::Resume { confirmed: false }, json!({ "paused": true })),
-        (Request::Status, json!({ "primary": "n1", "term": 3, "paused": "n1" })),
-        (Request::Status, json!({ "primary": "n1", "term": 4, "paused": null })),
-    ] {
-        let Incoming { request, reply, .. } = incoming.recv().await.unwrap();
-        assert_eq!(request, expected);
-        reply.done(answer).unwrap();
-    }
-    // Neither the primary's daemon nor the local one can test a commit.
-    for _ in 0..2 {
-        let unknown = ControlError::new("bad-request", "unknown variant `call`", "upgrade");
-        incoming.recv().await.unwrap().reply.error(unknown).unwrap();
-    }
-    let ended = resuming.await.unwrap();
-    assert!(String::from_utf8_lossy(&ended.stderr).contains("no commit was tested"), "{ended:?}");
-    assert!(String::from_utf8_lossy(&ended.stdout).contains("n1 is the primary of term 4"), "{ended:?}");
-}
-
-#[tokio::test]
 async fn a_stale_socket_is_taken_over_and_a_living_one_is_not() {
     let (dir, path) = place();
     drop(UnixListener::bind(&path).unwrap());
@@ -229,9 +202,8 @@ async fn bad_requests_are_refused_with_a_code() {
         assert!(ask(b"\xff\xfe\n").contains("bad-request"));
         assert!(ask(&vec![b'x'; REQUEST_BYTES_MAX + 10]).contains("too-large"));
         let mut client = Client::connect(path).unwrap();
-        let error = client
-            .call(&Request::Adopt { name: "x".repeat(2 * REQUEST_BYTES_MAX), confirmed: false })
-            .unwrap_err();
+        let error =
+            client.call(&Request::CheckStart { name: "x".repeat(2 * REQUEST_BYTES_MAX) }).unwrap_err();
         assert!(matches!(&error, ClientError::Refused(e) if e.code == "too-large"), "{error}");
     })
     .await;
@@ -247,11 +219,11 @@ async fn slow_clients_and_slow_answers_have_deadlines() {
         silent.write_all(b"{\"requ").unwrap();
         assert_eq!(silent.read(&mut [0; 8]).unwrap(), 0, "hung up on");
         let mut client = Client::connect(path).unwrap();
-        let error = client.call(&Request::Version).unwrap_err();
+        let error = client.call(&Request::Members).unwrap_err();
         assert!(matches!(error, ClientError::Refused(e) if e.code == "unknown-outcome"));
         // A client that gives up first knows no more.
         let mut hasty = Client::connect_with(path, Duration::from_millis(20)).unwrap();
-        assert!(matches!(hasty.call(&Request::Version), Err(ClientError::Unknown { .. })));
+        assert!(matches!(hasty.call(&Request::Members), Err(ClientError::Unknown { .. })));
     })
     .await;
 }

@@ -49,7 +49,15 @@ fn a_living_postgres_is_not_gone_and_a_stale_pid_file_is_no_postmaster() {
     std::fs::write(dir.path().join("postmaster.pid"), format!("{}\n", std::process::id())).unwrap();
     assert!(matches!(Postmaster::open(dir.path()), Err(PostmasterError::NotRunning { .. })));
     std::fs::write(dir.path().join("postmaster.pid"), "\n").unwrap();
-    assert!(matches!(Postmaster::open(dir.path()), Err(PostmasterError::Malformed { .. })));
+    assert!(matches!(Postmaster::open(dir.path()), Err(PostmasterError::NotRunning { .. })));
+    // An empty file proves nothing while a process of PostgreSQL works in the directory.
+    let cluster = Cluster::primary();
+    let file = cluster.data().join("postmaster.pid");
+    let written = std::fs::read(&file).unwrap();
+    std::fs::write(&file, "").unwrap();
+    let opened = Postmaster::open(&cluster.data());
+    std::fs::write(&file, written).unwrap();
+    assert!(matches!(opened, Err(PostmasterError::Malformed { .. })));
     assert!(matches!(confirm_gone(&dir.path().join("gone"), soon(50)), Sweep::Unknown(_)));
 }
 

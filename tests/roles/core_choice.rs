@@ -3,7 +3,6 @@
 
 use crate::member_support::quorum::{ALONE, any, state};
 use crate::member_support::{A, B, C, announcement, lineage};
-use pgfo_core::Revision;
 use pgfo_core::choice::{
     Attempt, Bid, Criterion, Evidence, History, Merit, Relation, ReplayState, Stake, Step, WalCopy, choose,
 };
@@ -303,7 +302,7 @@ fn enumerate(
         };
         for rule in rules.iter().filter(is_possible) {
             let state = rule.clone().map(|rule| SyncState { floor, ..state(term, 1, A, rule) });
-            let history = History { winners: &winners, state: state.as_ref(), revision: Revision::CURRENT };
+            let history = History { winners: &winners, state: state.as_ref() };
             for wals in assignments(members, written, &places) {
                 let mut case = Case { history, wals, last: Kind::Standby, merits: merits[0] };
                 let primary = case.wals[0];
@@ -369,7 +368,7 @@ fn the_enumeration_finds_planted_bugs() {
 #[test]
 fn the_relation_agrees_with_the_records() {
     let winners = winners(&[A, B, C]);
-    let history = History { winners: &winners, state: None, revision: Revision::CURRENT };
+    let history = History { winners: &winners, state: None };
     for (one, other) in PLACES.iter().flat_map(|a| PLACES.map(|b| (at(a.0, a.1), at(b.0, b.1)))) {
         let expected = match (contains(records(one), records(other)), contains(records(other), records(one)))
         {
@@ -404,7 +403,7 @@ fn each_preference_outweighs_all_later_ones() {
     ];
     // `D` is the only synchronous standby, so no WAL after position 5 was acknowledged.
     let (winners, state) = (winners(&[A]), state(1, 1, A, any(1, &[D])));
-    let history = History { winners: &winners, state: Some(&state), revision: Revision::CURRENT };
+    let history = History { winners: &winners, state: Some(&state) };
     let evidence =
         Evidence::new(history, vec![WalCopy { member: D, bound: Some(at(1, 5)), ..WalCopy::default() }]);
     let merit =

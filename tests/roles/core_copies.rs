@@ -80,16 +80,18 @@ fn a_pause_protects_neither_a_rolled_back_primary_nor_a_clone() {
 
 #[test]
 fn a_rollback_is_detected_after_the_log_has_grown_past_its_former_end() {
-    // The peer remembers the log's position at its start, at a heartbeat in isolation, or at the last one, which it may have heard.
-    for (remembered, is_rollback) in [(0, false), (2, true), (4, false), (5, false)] {
+    // The peer remembers the log's position at its start, which is the only one that the heartbeats carry, or a later one.
+    for (remembered, is_rollback) in [(0, false), (2, true), (5, true)] {
         let mut b = Member::new(B, false);
         b.led_by_a();
         b.start_alone(LogFound::Intact);
         let mut positions = vec![b.view.flushed];
         for _ in 0..5 {
-            b.flushed();
+            let is_held = |decision: &Decision| matches!(decision, Decision::HeartbeatSent(sent) if sent.flushed.seq == positions[0]);
+            assert!(b.flushed().iter().any(is_held));
             positions.push(b.view.flushed);
         }
+        b.start_alone(LogFound::Intact);
         b.heard = positions[remembered];
         let said = b.hear_heartbeat(C, Some(announcement(1, A, lineage(1, 1))), 1);
         assert_eq!(
@@ -126,6 +128,29 @@ fn a_rollback_is_detected_after_the_log_has_passed_the_position_with_its_first_f
         b.flushed();
         assert!(b.heard < b.view.flushed);
         let said = b.hear_heartbeat(C, Some(announcement(1, A, lineage(1, 1))), 1);
+        assert_eq!(said.iter().any(|d| matches!(d, Decision::RollbackDetected { .. })), is_rollback);
+    }
+}
+
+#[test]
+fn a_rollback_is_detected_by_a_peer_that_connects_after_a_further_isolation() {
+    let announced = Some(announcement(1, A, lineage(1, 1)));
+    for is_rollback in [false, true] {
+        let mut b = Member::new(B, false);
+        b.led_by_a();
+        b.start_alone(LogFound::Intact);
+        let in_isolation = [(); 3].map(|()| {
+            b.flushed();
+            b.view.flushed
+        });
+        b.see(Observation::PeerConnected { member: A, process: process(A) });
+        b.hear_heartbeat(A, announced, 1);
+        b.flushed();
+        let sent = b.view.flushed;
+        b.flushed();
+        b.start_alone(LogFound::Intact);
+        b.heard = if is_rollback { in_isolation[1] } else { sent };
+        let said = b.hear_heartbeat(C, announced, 1);
         assert_eq!(said.iter().any(|d| matches!(d, Decision::RollbackDetected { .. })), is_rollback);
     }
 }

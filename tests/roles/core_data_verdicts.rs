@@ -5,7 +5,7 @@ use crate::member_support::quorum::streaming;
 use crate::member_support::{A, B, C, Member, SECOND};
 use pgfo_core::{MemberView, Nanos};
 use pgfo_events::{
-    Capabilities, Capability, DataVerdict, Deadline, Decision, LogFound, Lsn, MemberId, Message, NoElection,
+    Capabilities, DataVerdict, Deadline, Decision, LogFound, Lsn, MemberId, Message, NoElection,
     NoSwitchover, Observation, OperatorRequest, Term, Unelectable, Verdict, WentOn, for_peer,
 };
 use pgfo_operator::{
@@ -107,17 +107,17 @@ fn a_difference_that_is_found_during_the_drain_ends_the_switchover() {
 #[test]
 fn an_earlier_release_gets_a_refusal_that_it_knows() {
     let refusal = Message::SwitchoverRefused(NoSwitchover::DataDiffers { member: B });
-    let earlier = Capabilities::V0_2.with(Capability::Requests);
-    assert_eq!(for_peer(refusal, earlier, 0), Some(Message::SwitchoverRefused(NoSwitchover::NoOtherStandby)));
+    let sent = for_peer(refusal, Capabilities::BASELINE);
+    assert_eq!(sent, Message::SwitchoverRefused(NoSwitchover::NoOtherStandby));
 }
 
 #[test]
 fn an_earlier_release_gets_no_verdict() {
-    let (decisions, earlier) = (standby().see(DIFFERS), Capabilities::V0_2.with(Capability::Extensions));
+    let (decisions, earlier) = (standby().see(DIFFERS), Capabilities::BASELINE);
     let verdict_for = |to| {
         decisions.iter().find_map(|decision| {
             let Decision::HeartbeatSent(sent) = decision else { return None };
-            let Message::Heartbeat(sent) = for_peer(Message::Heartbeat(sent.clone()), to, 0)? else {
+            let Message::Heartbeat(sent) = for_peer(Message::Heartbeat(sent.clone()), to) else {
                 return None;
             };
             Some(sent.extensions.data_verdict)

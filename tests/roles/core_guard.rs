@@ -1,10 +1,10 @@
 //! What the guard's machine hands on: to the next guard, to whoever fences, and to whoever watches (L6, L7).
 
 use pgfo_core::Nanos;
-use pgfo_core::guard::facts::{Action, Asker, ClientId, Input};
-use pgfo_core::guard::protocol::{Request, RequestNumber};
-use pgfo_core::guard::state::{Held, Machine};
 use pgfo_events::{Incarnation, Term};
+use pgfo_guard::facts::{Action, Asker, ClientId, Input};
+use pgfo_guard::protocol::{Request, RequestNumber};
+use pgfo_guard::state::{Held, Machine};
 use pgfo_replay::BootNanos;
 
 const RESERVE: Nanos = Nanos::from_millis(500);

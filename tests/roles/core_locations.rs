@@ -1,10 +1,8 @@
-//! Ranking by location (E5), and the capabilities of peers.
+//! Ranking by location (E5).
 
 use crate::core_candidate::{Then, then};
-use crate::member_support::{A, B, C, Member};
-use pgfo_events::{
-    Capabilities, Capability, Decision, Heartbeat, MemberId, Message, Observation, Preference,
-};
+use crate::member_support::{B, C, Member};
+use pgfo_events::{Decision, Heartbeat, MemberId, Message, Preference};
 use std::sync::Arc;
 
 fn names(names: &[&str]) -> Vec<String> {
@@ -98,16 +96,4 @@ fn the_plan_of_an_election_records_the_rank() {
     });
     let own = planned.unwrap();
     assert_eq!((own.priority, own.extensions.location_rank), (100, 1));
-}
-
-#[test]
-fn the_view_knows_which_connected_peer_lacks_a_capability() {
-    let mut b = Member::new(B, false);
-    b.see(Observation::PeerCapabilities { member: A, capabilities: Capabilities::V0_2 });
-    b.see(Observation::PeerCapabilities { member: C, capabilities: Capabilities::CURRENT });
-    let lacking = |b: &Member, capability| [A, B, C].map(|member| b.view.lacks(member, capability));
-    assert_eq!(lacking(&b, Capability::ForcedAdoption), [true, false, false]);
-    assert_eq!(lacking(&b, Capability::MembershipChanges), [false; 3]);
-    b.see(Observation::PeerDisconnected { member: A, refused: false });
-    assert_eq!(lacking(&b, Capability::ForcedAdoption), [false; 3], "it may return with another release");
 }

@@ -11,9 +11,9 @@ use pgfo_events::loss::{
 };
 use pgfo_events::rejoin::RunId;
 use pgfo_events::{
-    Actor, Announcement, Answer, Capabilities, Decision, ElectedTimeline, Event, FenceDate, FenceReason,
-    GuardReport, HistoryCheck, LogFound, Lsn, Message, Observation, OperatorRequest, Record, SyncRule,
-    SyncState, SystemId, Term, Timeline, TimelineMark, for_peer,
+    Actor, Announcement, Answer, Decision, ElectedTimeline, Event, FenceDate, FenceReason, GuardReport,
+    HistoryCheck, LogFound, Lsn, Message, Observation, OperatorRequest, Record, SyncRule, SyncState,
+    SystemId, Term, Timeline, TimelineMark,
 };
 use pgfo_replay::{Seq, WallNanos};
 use std::sync::Arc;
@@ -218,13 +218,9 @@ fn the_guards_fence_also_counts_if_the_successor_is_heard_of_first() {
 #[test]
 fn a_reboot_allows_once_for_the_extensions_that_the_log_has_lost() {
     // Each start has the number of its boot and its time in seconds.
-    for (starts, core_revision, allowed) in [
-        (&[(1, 60)][..], 17, 7),
-        (&[(1, 60), (1, 70), (2, 80)], 17, 7),
-        (&[(1, 5)], 17, 5),
-        (&[(0, 60)], 17, 4),
-        (&[(1, 60)], 16, 4),
-    ] {
+    for (starts, allowed) in
+        [(&[(1, 60)][..], 7), (&[(1, 60), (1, 70), (2, 80)], 7), (&[(1, 5)], 5), (&[(0, 60)], 4)]
+    {
         let mut a = leads();
         a.reload(|settings| settings.lease_duration = Nanos::from_millis(4_000));
         a.flushed();
@@ -232,11 +228,11 @@ fn a_reboot_allows_once_for_the_extensions_that_the_log_has_lost() {
         let at = |second: i64| WallNanos(found.commit_times.unwrap().1.0 + second * SECOND);
         for &(boot, second) in starts {
             let mut start = a.process_start(LogFound::Intact, process(A));
-            start.core_revision = core_revision;
+
             start.process.boot_id.0 += boot;
             // A fence in a later boot has stopped an instance that somebody started there.
             let fence = FenceDate { began: a.now, took: Nanos(0), complete: true };
-            let fenced = (boot > 0 && core_revision >= 17).then_some(Observation::FenceDated(fence));
+            let fenced = (boot > 0).then_some(Observation::FenceDated(fence));
             for seen in [Observation::ProcessStarted(Box::new(start))].into_iter().chain(fenced) {
                 fold_at(&mut view, at(second), seen);
             }
@@ -383,11 +379,10 @@ fn a_full_list_keeps_the_open_losses() {
 }
 
 #[test]
-fn the_stored_form_of_a_loss_stays_and_earlier_releases_receive_none() {
+fn the_stored_form_of_a_loss_stays() {
     let stored = r#"{"member":0,"fork":500,"term":2,"bytes":9,"count":{"AtLeast":3},"acknowledged":true}"#;
     let loss = loss(500, Count::AtLeast(3), true);
     assert_eq!(serde_json::from_str::<LostCommits>(stored).unwrap(), loss);
-    assert_eq!(for_peer(list(&[loss]), Capabilities::V0_2, 0), None);
 }
 
 #[test]

@@ -205,7 +205,7 @@ fn only_the_primary_acts_on_a_request() {
     assert!(matches!(&said[..], [Decision::RequestForwarded(request)] if request.target == A), "{said:?}");
     let mut a = leads();
     let list = Arc::new(requested_list(&a, |members| members[usize::from(C.0)].priority = Some(7)));
-    assert!(!a.hear(B, Message::MembersRequestRelayed(list)).is_empty());
+    assert!(!a.is_asked(B, pgfo_events::OperatorRequest::ChangeMembers(list)).is_empty());
 }
 
 /// A roster without a list is asked for by a primary that has not heard of other members yet.

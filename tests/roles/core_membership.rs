@@ -255,8 +255,8 @@ fn a_request_is_for_the_next_list() {
     let next = requested_list(&a, |members| members[usize::from(C.0)].priority = Some(8));
     let elsewhere = MemberList { origin: [8; 32], ..next.clone() };
     assert_eq!(asks(&mut a, &elsewhere), None, "another cluster's");
-    assert_eq!(a.hear(C, Message::MembersRequestRelayed(Arc::new(elsewhere))), []);
-    assert!(proposed(&a.hear(C, Message::MembersRequestRelayed(Arc::new(next)))).is_some(), "passed on");
+    assert_eq!(a.is_asked(C, OperatorRequest::ChangeMembers(Arc::new(elsewhere))), []);
+    assert!(proposed(&a.is_asked(C, OperatorRequest::ChangeMembers(Arc::new(next)))).is_some(), "passed on");
 }
 
 /// Logs know members by number.

@@ -166,8 +166,8 @@ fn the_end_of_a_pause_that_was_forgotten_is_said_once() {
     a.see(Observation::PostmasterGone { sealed: true });
     a.see(fence_is_over(true));
     let pause = PauseId { term: Term(1), number: 7, primary: A };
-    assert!(a.hear(B, Message::ResumeRequestRelayed(pause)).contains(&Decision::PauseEnded(pause)));
-    assert_eq!(a.hear(B, Message::ResumeRequestRelayed(pause)), []);
+    assert!(a.is_asked_to_resume(B, pause).contains(&Decision::PauseEnded(pause)));
+    assert_eq!(a.is_asked_to_resume(B, pause), []);
 }
 
 /// `B` holds the operator's pause of `A`.

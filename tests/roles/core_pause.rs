@@ -91,7 +91,7 @@ fn a_guard_that_missed_the_word_is_notified_again() {
 #[test]
 fn a_second_request_prolongs_it() {
     let (mut a, pause) = paused();
-    let said = a.hear(C, Message::PauseRequestRelayed { request: pause_request(7_200), resumed: None });
+    let said = a.is_asked_to_pause(C, 7_200, None);
     let again = planned(&said).unwrap();
     assert_eq!((again.pause, again.until.0 - again.since.0), (pause, 7_200_000_000_000));
     assert_eq!(said.len(), 1, "nobody is asked again: {said:?}");
@@ -221,24 +221,15 @@ fn one_whose_time_was_up_is_prolonged_as_long_as_it_protects() {
 fn what_was_requested_of_the_last_pause_says_nothing_of_this_one() {
     let (mut a, pause) = paused();
     let last = PauseId { number: pause.number - 1, ..pause };
-    assert_eq!(a.hear(B, Message::ResumeRequestRelayed(last)), []);
-    assert!(a.hear(B, Message::ResumeRequestRelayed(pause)).contains(&Decision::PauseOver(pause)));
+    assert_eq!(a.is_asked_to_resume(B, last), []);
+    assert!(a.is_asked_to_resume(B, pause).contains(&Decision::PauseOver(pause)));
     let until = a.now.plus_nanos(4 * SECOND);
     assert!(
         a.see(Observation::GuardReported(GuardReport::Armed { term: Term(1), until }))
             .contains(&Decision::PauseEnded(pause))
     );
-    assert_eq!(
-        a.hear(C, Message::PauseRequestRelayed { request: pause_request(60), resumed: Some(last) }),
-        [],
-        "it was held up"
-    );
-    assert!(
-        planned(
-            &a.hear(C, Message::PauseRequestRelayed { request: pause_request(60), resumed: Some(pause) })
-        )
-        .is_some()
-    );
+    assert_eq!(a.is_asked_to_pause(C, 60, Some(last)), [], "it was held up");
+    assert!(planned(&a.is_asked_to_pause(C, 60, Some(pause))).is_some());
 }
 
 #[test]
@@ -286,12 +277,12 @@ fn who_does_not_know_the_pause_ends_it_only_once_postgresql_is_down() {
     let mut a = Member::new(A, false);
     a.hear(B, Message::PrimaryAnnounced(announcement(1, A, lineage(1, 1))));
     let pause = kernel_update(7).pause;
-    assert_eq!(a.hear(B, Message::ResumeRequestRelayed(pause)), []);
+    assert_eq!(a.is_asked_to_resume(B, pause), []);
     a.see(Observation::PostmasterGone { sealed: true });
     a.see(fence_is_over(true));
     let of_another = PauseId { primary: C, ..pause };
-    assert_eq!(a.hear(B, Message::ResumeRequestRelayed(of_another)), []);
-    assert!(a.hear(B, Message::ResumeRequestRelayed(pause)).contains(&Decision::PauseEnded(pause)));
+    assert_eq!(a.is_asked_to_resume(B, of_another), []);
+    assert!(a.is_asked_to_resume(B, pause).contains(&Decision::PauseEnded(pause)));
 }
 
 #[test]
@@ -458,7 +449,7 @@ fn a_candidate_is_not_restarted() {
         if is_valid {
             b.run_for_election();
         }
-        let said = b.hear(A, Message::RestartRequestRelayed { postmaster_started: 5 });
+        let said = b.is_asked(A, OperatorRequest::Restart { member: B, postmaster_started: 5 });
         said.contains(&Decision::RestartOrdered { postmaster_started: 5 })
     };
     assert!(restarts(false));

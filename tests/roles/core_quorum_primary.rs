@@ -11,10 +11,9 @@ use crate::member_support::{A, B, C, Member, SECOND, announcement, answer, linea
 use pgfo_core::Nanos;
 use pgfo_events::SyncRule::{Blocked, Unmanaged};
 use pgfo_events::{
-    Answer, Capabilities, Decision, FenceReason, Fencing, GuardReport, ListedMember, ListedRoster, LogFound,
-    Lsn, Message, Observation, OperatorRequest, PauseId, PostgresIdentity, ProbeReport, RequestId,
-    RequestRefusal, Roster, Switchover, SyncDecision, SyncMessage, SyncPolicy, SyncRule, SyncState, SystemId,
-    Term,
+    Answer, Decision, FenceReason, Fencing, GuardReport, ListedMember, ListedRoster, LogFound, Lsn, Message,
+    Observation, OperatorRequest, PauseId, PostgresIdentity, ProbeReport, RequestId, RequestRefusal, Roster,
+    Switchover, SyncDecision, SyncMessage, SyncPolicy, SyncRule, SyncState, SystemId, Term,
 };
 use std::sync::Arc;
 
@@ -310,10 +309,7 @@ fn a_policy_from_the_files_needs_every_data_member_and_a_command_overrides_them(
 
 #[test]
 fn quorum_commit_is_switched_on_only_if_every_voter_is_known_to_support_it() {
-    let is_old = |a: &mut Host| {
-        drop(a.see(Observation::PeerCapabilities { member: C, capabilities: Capabilities::V0_2 }))
-    };
-    assert!(!switches_on(1, is_away) && !switches_on(1, is_old));
+    assert!(!switches_on(1, is_away));
     assert!(switches_on(1, |a| {
         is_away(a);
         a.reload(|s| s.members[2].votes = false);

@@ -7,8 +7,8 @@ use crate::member_support::{A, B, C, leads, vote_ask};
 use bincode::Options;
 use pgfo_events::extension::Field;
 use pgfo_events::{
-    CandidacyKind, Capabilities, Heartbeat, Lsn, MemberId, Message, SyncMessage, SyncObstacle, SyncPolicy,
-    SyncRule, SyncStanding, SyncState, VoteAsk, VoteExtensions, for_peer,
+    CandidacyKind, Heartbeat, Lsn, MemberId, Message, SyncObstacle, SyncPolicy, SyncRule, SyncStanding,
+    SyncState, VoteAsk, VoteExtensions,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -134,17 +134,6 @@ fn a_vote_request_keeps_its_first_format_until_it_names_a_state() {
         assert_eq!(round_trip(&ask), first);
         assert!(!serde_json::to_string(&ask).unwrap().contains("extensions"));
         assert_eq!(round_trip(&extended(ask)), [&[6], &first[..], &[2, 1, 2, 3, 9, 2, 1, 1]].concat());
-    }
-}
-
-#[test]
-fn a_peer_of_an_earlier_release_receives_nothing_of_quorum_commit() {
-    let request = |ask| Message::VoteRequested(Box::new(ask));
-    let accepted = Message::QuorumCommit(SyncMessage::Accepted(version(1, 1)));
-    assert_eq!(for_peer(request(extended(plain_ask())), Capabilities::V0_2, 0), Some(request(plain_ask())));
-    assert_eq!(for_peer(accepted.clone(), Capabilities::V0_2, 0), None);
-    for message in [request(extended(plain_ask())), accepted] {
-        assert_eq!(for_peer(message.clone(), Capabilities::CURRENT, 0), Some(message));
     }
 }
 

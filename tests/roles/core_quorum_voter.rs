@@ -7,9 +7,8 @@ use crate::member_support::quorum::{
 use crate::member_support::{A, B, C, Member, SECOND, announcement, ask, lineage, process, roster, vote_ask};
 use pgfo_core::{Effect, Urgency, WalStoreOrder, assert_allowed, effects, urgency};
 use pgfo_events::{
-    BootId, CandidacyKind, Capabilities, Decision, Event, Incarnation, LogFound, MemberId, Message,
-    Observation, Position, ProcessIdentity, Refusal, SyncDecision, SyncMessage, SyncOrder, SyncRule,
-    SyncState, Term, Verdict,
+    BootId, CandidacyKind, Decision, Event, Incarnation, LogFound, MemberId, Message, Observation, Position,
+    ProcessIdentity, Refusal, SyncDecision, SyncMessage, SyncOrder, SyncRule, SyncState, Term, Verdict,
 };
 use std::sync::Arc;
 
@@ -114,7 +113,7 @@ fn another_winner_of_the_term_or_a_later_one_prevents_the_acceptance() {
 }
 
 #[test]
-fn a_state_is_passed_on_to_a_peer_that_lacks_it_and_can_read_it() {
+fn a_state_is_passed_on_to_a_peer_that_lacks_it() {
     let mut c = witness();
     assert_eq!(sync_decisions(&c.learns(healthy())), [SyncDecision::Adopted(Arc::new(healthy()))]);
     let shares = |c: &mut Member, number| {
@@ -122,8 +121,6 @@ fn a_state_is_passed_on_to_a_peer_that_lacks_it_and_can_read_it() {
     };
     assert_eq!(shares(&mut c, 1), [SyncDecision::Shared { to: B, state: Arc::new(healthy()) }]);
     assert_eq!(shares(&mut c, 2), []);
-    c.see(Observation::PeerCapabilities { member: B, capabilities: Capabilities::V0_2 });
-    assert_eq!(shares(&mut c, 1), []);
 }
 
 fn freezes_for(voter: &mut Member, candidate: MemberId) {

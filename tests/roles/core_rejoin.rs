@@ -43,15 +43,18 @@ fn only_who_is_to_follow_the_primary_of_that_term_obeys() {
     let ordered = Decision::RejoinOrdered(rejoin_request(1));
     assert_eq!(done_by(B, &ordered), [Effect::Rejoin(rejoin_request(1))]);
     assert_eq!(urgency(&Event::Decided(ordered.clone())), Urgency::Durable);
-    assert_eq!(standby().hear(C, Message::RejoinRequestRelayed(rejoin_request(1))), [ordered]);
+    assert_eq!(
+        standby().is_asked(C, OperatorRequest::Rejoin { member: B, request: rejoin_request(1) }),
+        [ordered]
+    );
     for term in [0, 2] {
         assert_eq!(
-            standby().hear(C, Message::RejoinRequestRelayed(rejoin_request(term))),
+            standby().is_asked(C, OperatorRequest::Rejoin { member: B, request: rejoin_request(term) }),
             [],
             "of term {term}"
         );
     }
-    assert_eq!(leads().hear(C, Message::RejoinRequestRelayed(rejoin_request(1))), []);
+    assert_eq!(leads().is_asked(C, OperatorRequest::Rejoin { member: A, request: rejoin_request(1) }), []);
 }
 
 #[test]

@@ -5,8 +5,8 @@ use crate::member_support::{A, B, C, Member, forwarded, leads, pause_request};
 use pgfo_core::{Effect, Nanos, effects};
 use pgfo_events::rejoin::{RejoinRequest, RunId};
 use pgfo_events::{
-    Capabilities, Decision, MemberId, Message, NoSwitchover, Observation, OperatorRequest, PauseId,
-    RequestAnswer, RequestEnvelope, RequestId, RequestRefusal, Term, for_peer,
+    Decision, MemberId, Message, NoSwitchover, Observation, OperatorRequest, PauseId, RequestAnswer,
+    RequestEnvelope, RequestId, RequestRefusal, Term,
 };
 use std::sync::Arc;
 
@@ -111,20 +111,4 @@ fn a_local_command_or_one_for_another_member_is_not_taken_from_a_peer() {
     ] {
         assert_eq!(receive(&mut standby(), request), []);
     }
-}
-
-#[test]
-fn the_message_for_release_0_2_has_the_same_effect_without_an_answer() {
-    let switchover = OperatorRequest::SwitchOver { to: Some(C), drain: Nanos(0) };
-    for (target, command) in [(A, pause()), (A, switchover), (B, rejoin(1))] {
-        let member = || if target == A { leads() } else { standby() };
-        let request = from_c(target, command);
-        let older = for_peer(Message::Request(Arc::new(request.clone())), Capabilities::V0_2, 0).unwrap();
-        assert!(!matches!(older, Message::Request(_)));
-        let mut said = receive(&mut member(), request);
-        said.retain(|decision| !matches!(decision, Decision::RequestAnswered { .. }));
-        assert!(!said.is_empty());
-        assert_eq!(member().hear(C, older), said);
-    }
-    assert_eq!(for_peer(Message::RequestAnswered { id: ID, answer: Ok(()) }, Capabilities::V0_2, 0), None);
 }

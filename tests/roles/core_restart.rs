@@ -1,12 +1,11 @@
 //! A planned restart that fails, and a primary that does not serve: when the pause ends, and what the other members learn (M8, I4).
 
 use crate::core_operators_pause::paused;
-use crate::member_support::{A, C, Member, SECOND, leads};
+use crate::member_support::{A, Member, SECOND, leads};
 use pgfo_core::Nanos;
 use pgfo_events::{
-    Capabilities, Capability, Decision, FenceOutcome, MemberId, Message, Observation, OperatorRequest,
-    PauseRequest, RESTART_REASON, RequestEnvelope, RequestId, RestartNotice, Service, StartCheck, Term,
-    Unelectable, for_peer,
+    Decision, FenceOutcome, MemberId, Observation, OperatorRequest, PauseRequest, RESTART_REASON,
+    RestartNotice, Service, StartCheck, Unelectable,
 };
 use std::sync::Arc;
 
@@ -55,40 +54,6 @@ fn a_failed_start_ends_only_the_pause_that_was_begun_for_the_restart() {
     assert!(!ends(&[for_restart, ordinary]), "an operator has taken the pause over");
 }
 
-/// The capabilities of release 0.3 that concern requests and restarts.
-const EARLIER: Capabilities = Capabilities::V0_2.with(Capability::Requests).with(Capability::RestartChecks);
-
-fn forwarded(command: OperatorRequest) -> Message {
-    let (id, term) = (RequestId(7), Term(1));
-    Message::Request(
-        RequestEnvelope { id, origin: C, target: A, term, pause: None, resumed: None, command }.into(),
-    )
-}
-
-#[test]
-fn only_an_earlier_release_marks_that_pause_by_its_reason() {
-    let ends = |capabilities| {
-        ends_with_a_failed_start(restarting_after(|a| {
-            a.see(Observation::PeerCapabilities { member: C, capabilities });
-            a.hear(C, forwarded(OperatorRequest::Pause(minute(RESTART_REASON))))
-        }))
-    };
-    assert!(ends(EARLIER) && !ends(Capabilities::CURRENT));
-}
-
-#[test]
-fn an_earlier_release_receives_the_facts_of_a_restart_as_words() {
-    let sent = |message| for_peer(message, EARLIER, 0).unwrap();
-    let marked = forwarded(OperatorRequest::Pause(minute("pgfo restart")));
-    assert_eq!(sent(forwarded(OperatorRequest::PauseForRestart(minute("")))), marked);
-    assert_eq!(sent(marked), forwarded(OperatorRequest::Pause(minute("pgfo restart "))));
-    let checked = |result| Message::RestartNotice(Arc::new(RestartNotice::Checked { request: 7, result }));
-    assert_eq!(
-        sent(checked(StartCheck::BelowPrimary("x".to_owned()))),
-        checked(StartCheck::Failed("x".to_owned()))
-    );
-}
-
 #[test]
 fn a_restart_does_not_prolong_a_pause() {
     let mut a = restarting("new kernel");
@@ -125,7 +90,7 @@ fn a_primary_reports_at_once_that_it_does_not_serve() {
 }
 
 #[test]
-fn notices_keep_their_stored_form_and_are_not_sent_to_earlier_releases() {
+fn notices_keep_their_stored_form() {
     let requested = RestartNotice::CheckRequested { member: MemberId(2), request: 7 };
     let checked = RestartNotice::Checked { request: 7, result: StartCheck::Failed("x".to_owned()) };
     let below = RestartNotice::Checked { request: 7, result: StartCheck::BelowPrimary("x".to_owned()) };
@@ -136,6 +101,5 @@ fn notices_keep_their_stored_form_and_are_not_sent_to_earlier_releases() {
     ];
     for (notice, bytes) in [requested, checked, below].into_iter().zip(stored) {
         assert_eq!(bincode::deserialize::<RestartNotice>(bytes).unwrap(), notice);
-        assert_eq!(for_peer(Message::RestartNotice(Arc::new(notice)), Capabilities::V0_2, 0), None);
     }
 }

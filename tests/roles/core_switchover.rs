@@ -32,8 +32,9 @@ pub(crate) fn ask(member: &mut Member, to: Option<MemberId>) -> Vec<Decision> {
     member.see(Observation::OperatorRequested(OperatorRequest::SwitchOver { to, drain: DRAIN }))
 }
 
-fn passed_on(term: u64) -> Message {
-    Message::SwitchoverRequested { term: Term(term), to: Some(C), drain: DRAIN }
+fn passed_on(member: &mut Member, origin: MemberId, term: u64) -> Vec<Decision> {
+    let request = member.request_of(origin, OperatorRequest::SwitchOver { to: Some(C), drain: DRAIN });
+    member.receives(pgfo_events::RequestEnvelope { term: Term(term), ..request })
 }
 
 fn ordered(decisions: &[Decision]) -> Option<Switchover> {
@@ -63,8 +64,8 @@ fn the_primary_switches_over_to_the_named_standby() {
     assert_eq!((given.term, given.to), (Term(1), C));
     assert!(given.length_max > DRAIN);
     let mut a = primary();
-    assert_eq!(ordered(&a.hear(B, passed_on(1))).map(|s| s.to), Some(C), "another member was asked");
-    assert_eq!(refused(&primary().hear(B, passed_on(0))), Some(NoSwitchover::NotPrimary), "it came late");
+    assert_eq!(ordered(&passed_on(&mut a, B, 1)).map(|s| s.to), Some(C), "another member was asked");
+    assert_eq!(refused(&passed_on(&mut primary(), B, 0)), Some(NoSwitchover::NotPrimary), "it came late");
 }
 
 #[test]
@@ -294,7 +295,7 @@ fn only_a_primary_with_a_lease_switches_over() {
     assert_eq!(refused(&ask(&mut b, None)), Some(NoSwitchover::NotPrimary), "nobody can be asked");
     // Whoever passed it on is told.
     let why = NoSwitchover::NotPrimary;
-    assert_eq!(b.hear(C, passed_on(1)), [Decision::SwitchoverRefused { why, to: Some(C) }]);
+    assert_eq!(passed_on(&mut b, C, 1), [Decision::SwitchoverRefused { why, to: Some(C) }]);
     b.hear(A, Message::SwitchoverRefused(NoSwitchover::Ending));
     assert_eq!(b.view.leadership.refused_switchover.as_ref().map(|r| &r.why), Some(&NoSwitchover::Ending));
 }

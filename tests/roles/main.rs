@@ -17,6 +17,7 @@ mod core_guard;
 mod core_guard_deadline;
 mod core_histories;
 mod core_identity;
+mod core_inherit;
 mod core_knowledge;
 mod core_late;
 mod core_lease;

@@ -2,10 +2,10 @@
 
 use crate::member_support::quorum::{Host, healthy, streaming};
 use crate::member_support::{A, B, C, Member, announcement, lineage};
-use pgfo_events::{Lsn, Observation, OperatorRequest, SyncObstacle, Verdict};
+use pgfo_events::{Lsn, NoSwitchover, Observation, OperatorRequest, SyncObstacle, Verdict};
 use pgfo_operator::{
-    Action, Adoption, Answers, Blocker, Checked, Facts, NoRejoin, PlannedWork, Problem, Purpose, Query,
-    Refusal, check, diagnose, forecast, successors,
+    Action, Adoption, Answers, Blocker, Checked, Facts, NoChange, NoRejoin, PlannedWork, Problem, Purpose,
+    Query, Refusal, Remedy, check, diagnose, forecast, successors,
 };
 
 /// Returns a standby of `A`, which works.
@@ -44,6 +44,32 @@ fn a_rejoin_needs_a_reachable_standby() {
     assert_eq!(checked(&b, &rejoin(A)), Err(Refusal::NoRejoin(A, NoRejoin::IsPrimary)));
     lose(&mut b, C);
     assert_eq!(checked(&b, &rejoin(C)), Err(Refusal::NoRejoin(C, NoRejoin::Unreachable)));
+}
+
+#[test]
+fn a_switchover_needs_a_standby_that_can_take_over() {
+    let mut b = standby();
+    assert_eq!(checked(&b, &Action::SwitchOver(Some(B))), Ok(Checked::SwitchOver(B)));
+    assert_eq!(
+        checked(&b, &Action::SwitchOver(Some(A))),
+        Err(Refusal::NoSwitchover(NoSwitchover::IsPrimary))
+    );
+    lose(&mut b, C);
+    assert_eq!(checked(&b, &Action::SwitchOver(None)), Ok(Checked::SwitchOver(B)));
+    assert_eq!(Remedy::run(&b.view, &Facts::default(), Action::SwitchOver(Some(C))).command(), None);
+    assert_eq!(checked(&Member::new(B, false), &Action::SwitchOver(None)), Err(Refusal::NoPrimaryToSwitch));
+}
+
+#[test]
+fn a_removal_needs_the_primary_and_a_quorum_of_the_remaining_voters() {
+    let mut b = standby();
+    assert_eq!(checked(&b, &Action::Remove(A)), Err(Refusal::NoChange(NoChange::IsPrimary(A))));
+    lose(&mut b, C);
+    assert_eq!(checked(&b, &Action::Remove(C)), Ok(Checked::Remove(C)));
+    let no_quorum = NoChange::NoQuorum { voters: 2, reachable: 1 };
+    assert_eq!(checked(&b, &Action::Remove(B)), Err(Refusal::NoChange(no_quorum)));
+    lose(&mut b, A);
+    assert_eq!(checked(&b, &Action::Remove(C)), Err(Refusal::NoChange(NoChange::NoPrimary)));
 }
 
 #[test]
@@ -95,6 +121,8 @@ fn a_takeover_prefers_the_archive_and_then_the_position_to_the_priority() {
     a.hear_of_postgres(d, |postgres| postgres.received = Some(Lsn(0x300)));
     let ranked = |facts: &Facts, purpose| successors(&a.view, facts, purpose, [B, C, d]);
     assert_eq!(ranked(&Facts::default(), Purpose::Switchover), [C, B, d]);
+    let lagging = Facts { lags: [(B, 0), (C, 9), (d, 0)].into(), ..Facts::default() };
+    assert_eq!(ranked(&lagging, Purpose::Switchover), [B, d, C]);
     assert_eq!(ranked(&Facts::default(), Purpose::Takeover), [d, C, B]);
     assert_eq!(ranked(&Facts { archive_readers: vec![B], ..Facts::default() }, Purpose::Takeover), [B, d, C]);
 }

@@ -307,6 +307,7 @@ fn cases() -> Vec<Case> {
             scenario(three(), vec![off])
         }),
         case(Plant::TenureOutlivesRelease, 0, &["L8"], scenario(three(), vec![kill(20_000)])),
+        case(Plant::LeaseOutlivesTenure, 0, &["S13"], scenario(three(), vec![kill(20_000)])),
         case(Plant::VotesWhileSeeing, 0, &["E1"], {
             let cut = (15_000, Fault::Split { one: vec![A], other: vec![B], for_ms: 40_000 });
             let timings = Timings { escalation_ms: 3_000, ..Timings::default() };
@@ -337,6 +338,25 @@ fn cases() -> Vec<Case> {
         case(Plant::RefusesAdvisedAdoption, 0, &["V8"], kept("925_advice_ends_a_missed_pause")),
         case(Plant::AdviceIsUnchecked, 0, &["V8"], kept("925_advice_ends_a_missed_pause")),
         case(Plant::StoreDropsDoubtedWal, 0, &["Q9"], kept("965_twin_timelines_and_all_logs_lost")),
+        case(
+            Plant::UnidentifiedPrimaryForgotten,
+            282_884,
+            &["S2"],
+            kept("1020_isolated_unidentified_primary"),
+        ),
+        case(Plant::ConfirmationOutlastsTerm, 1, &["S2"], kept("1038_delayed_confirmation")),
+        case(
+            Plant::PrimaryIgnoresCopies,
+            2_711_719,
+            &["Q3"],
+            kept("1022_unnoticed_restore_beside_an_unreachable_store"),
+        ),
+        case(
+            Plant::ListedStoreDropsWal,
+            2_711_719,
+            &["Q9"],
+            kept("1023_unnoticed_restore_beside_a_lost_store"),
+        ),
         case(Plant::ForecastIgnoresQuorum, 0, &["V9"], forecast(vec![data(), data()])),
         case(
             Plant::ForecastRanksByName,

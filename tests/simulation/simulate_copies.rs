@@ -60,16 +60,12 @@ fn a_primary_that_only_reboots_during_a_pause_is_not_taken_for_a_snapshot() {
 #[test]
 fn a_voter_whose_copy_has_stopped_refuses_a_primary_that_was_restored_unnoticed() {
     let name = "973_stopped_copy_disproves_a_restored_primary";
-    replay(name, |outcome| {
-        some!(
-            outcome,
-            A,
-            Decision::VoteRefused { why: Refusal::PositionBehind { electable: false, .. }, .. }
-        );
-    });
-    let mut restarted = kept(name);
+    replay(name, |outcome| some!(outcome, B, Decision::RollbackDetected { .. }));
+    // The comparison of the positions also protects the commits if the rollback of the log goes unnoticed.
+    let mut restarted = Scenario { planted: Some(Plant::FirstFlushHidesRollback), ..kept(name) };
+    let (outcome, _) = pgfo_simulator::run_with_story(&restarted);
+    assert_eq!(outcome.broken, None);
+    some!(&outcome, A, Decision::VoteRefused { why: Refusal::PositionBehind { electable: false, .. }, .. });
     restarted.faults.push(TimedFault { at_ms: 61_000, fault: Fault::KillDaemon { member: A, for_ms: 200 } });
     assert_eq!(run(&restarted).broken, None);
-    let planted = Scenario { planted: Some(Plant::PrimaryNeverBehind), ..kept(name) };
-    assert_eq!(run(&planted).broken.map(|broken| broken.id), Some("Q3"));
 }

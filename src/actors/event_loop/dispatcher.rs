@@ -6,12 +6,11 @@ use crate::peers::Envelope;
 use crate::support::emergency::end_at_once;
 use actix::Addr;
 use pgfo_core::{Effect, RejoinJob, WalStoreOrder};
-use pgfo_events::{ListedRoster, Message, for_peer, rejoin};
+use pgfo_events::{ListedRoster, for_peer, rejoin};
 use pgfo_peer::{PeerHandle, SendOutcome};
 use pgfo_replay::Seq;
 use slog::{Logger, debug};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::sync::mpsc;
 
 /// An effect that the daemon itself has to perform.
@@ -39,8 +38,6 @@ pub struct EffectDispatcher {
     pub rejoin_jobs: mpsc::Sender<RejoinJob>,
     /// The task of a witness's WAL store. Its queue has no limit, because a hung disk must not stop the witness from voting.
     pub wal_store: mpsc::UnboundedSender<WalStoreOrder>,
-    /// The location rank in the last heartbeat that was sent. Earlier releases also expect it in other messages.
-    pub location_rank: Arc<AtomicU32>,
     pub logger: Logger,
 }
 
@@ -51,13 +48,7 @@ impl EffectDispatcher {
         crate::halt_if_requested(&effect);
         let taken = match effect {
             Effect::Send { to, message } => {
-                if let Message::Heartbeat(heartbeat) = &message {
-                    self.location_rank.store(heartbeat.extensions.location_rank, Ordering::Relaxed);
-                }
-                let location_rank = self.location_rank.load(Ordering::Relaxed);
-                let Some(message) = for_peer(message, self.peers.capabilities(to), location_rank) else {
-                    return;
-                };
+                let message = for_peer(message, self.peers.capabilities(to));
                 let why = match self.peers.send(to, &Envelope { sent_by, message }) {
                     SendOutcome::Queued | SendOutcome::NotConnected => return,
                     SendOutcome::QueueFull => "the member is not accepting data",

@@ -37,7 +37,7 @@ pub fn is_allowed_on_witness(view: &MemberView, witness: MemberId, command: &Ope
     }
 }
 
-/// Returns the command that a message carries in the form of any release, and whether a witness may give it.
+/// Returns the command that a message carries, and whether a witness may give it.
 fn order_in(view: &MemberView, from: MemberId, message: &Message) -> Option<(&'static str, bool)> {
     Some(match message {
         Message::Request(envelope) => {
@@ -57,13 +57,7 @@ fn order_in(view: &MemberView, from: MemberId, message: &Message) -> Option<(&'s
             };
             (name, is_allowed_on_witness(view, from, &envelope.command))
         }
-        Message::AdoptionRequested | Message::AdoptionConfirmed => ("adopt", true),
-        Message::SwitchoverRequested { .. } => ("switchover", true),
-        Message::PauseRequestRelayed { .. } => ("pause", true),
-        Message::ResumeRequestRelayed(_) | Message::PauseDeclaredOver(_) => ("resume", true),
-        Message::RestartRequestRelayed { .. } => ("restart", true),
-        Message::MembersRequestRelayed(list) => ("change-members", gives_only_own_vote(view, from, list)),
-        Message::RejoinRequestRelayed(request) => ("rejoin", request.dry_run),
+        Message::PauseDeclaredOver(_) => ("resume", true),
         _ => return None,
     })
 }
@@ -78,9 +72,10 @@ pub(crate) fn is_order(view: &MemberView, from: MemberId, message: &Message) -> 
 pub(crate) fn admits(view: &MemberView, from: MemberId, message: &Message, logger: &Logger) -> bool {
     let Some((request, is_open)) = order_in(view, from, message) else { return true };
     let (caller, is_admitted) = (view.settings.name(from), is_open || !view.settings.is_witness(from));
-    match is_admitted {
-        true => info!(logger, "a member asks for a change"; "request" => request, "caller" => caller),
-        false => warn!(logger, "refused the request of a witness"; "request" => request, "caller" => caller),
+    if is_admitted {
+        info!(logger, "a member asks for a change"; "request" => request, "caller" => caller);
+    } else {
+        warn!(logger, "refused the request of a witness"; "request" => request, "caller" => caller);
     }
     is_admitted
 }

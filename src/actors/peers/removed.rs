@@ -39,7 +39,7 @@ pub(crate) fn admitted(view: &MemberView, from: MemberId, message: Message) -> O
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pgfo_core::Nanos;
+
     use pgfo_events::{ListedMember, ListedRoster, MemberList, Roster};
 
     const REMOVED: MemberId = MemberId(2);
@@ -76,7 +76,11 @@ mod tests {
     #[test]
     fn a_removed_member_gives_no_order_and_votes_only_until_its_removal_is_settled() {
         let (settled, unsettled) = (view(Vec::new()), view(vec![MemberId(0), MemberId(1), REMOVED]));
-        let order = Message::SwitchoverRequested { term: Term(1), to: None, drain: Nanos(0) };
+        let order = Message::PauseDeclaredOver(pgfo_events::PauseId {
+            term: Term(1),
+            primary: MemberId(0),
+            number: 1,
+        });
         let list = Message::MembersCommitted(settled.membership.listed.clone().unwrap());
         let passes = |view, from, message: &Message| admitted(view, from, message.clone()).is_some();
         assert!(passes(&settled, MemberId(1), &order) && passes(&settled, MemberId(1), &list));

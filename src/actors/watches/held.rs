@@ -6,11 +6,9 @@ use pgfo_postgres::guard::protocol::ProcessId;
 use pgfo_postgres::{Remains, ServerLog};
 use pgfo_replay::BootNanos;
 use pgfo_system::os;
+use pgfo_system::proc::TICK_NANOS;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-
-/// The length of a kernel clock tick in nanoseconds (proc(5): `starttime` is in units of 1/100 s).
-const TICK_NANOS: u64 = 10_000_000;
 
 /// The watched postmaster, held by a descriptor. The descriptor shows that the process is running even if its data directory
 /// was moved or removed.

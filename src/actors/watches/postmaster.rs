@@ -9,9 +9,7 @@ use pgfo_events::Observation;
 use pgfo_postgres::guard::procs::Watched;
 use pgfo_postgres::guard::protocol::{Postmaster as Named, ProcessId, StartTicks};
 use pgfo_postgres::guard::seal;
-use pgfo_postgres::{
-    DeathWatch, Postmaster, PostmasterError, Remains, end_of_wal, processes_in, scan, unit_of,
-};
+use pgfo_postgres::{DeathWatch, Postmaster, PostmasterError, Remains, end_of_wal, processes_in, unit_of};
 use pgfo_system::os::names_postgres;
 use slog::Logger;
 use std::io;
@@ -63,14 +61,7 @@ pub async fn watch_postmaster(
             held.take(None);
         }
         // A failed check is not evidence.
-        let gone = match Postmaster::open(&data_dir) {
-            Err(PostmasterError::NotRunning { .. }) => true,
-            // A crash can leave the file empty. A postmaster that is writing it already works in the directory.
-            Err(PostmasterError::Malformed { .. }) => {
-                scan(&data_dir).is_ok_and(|found| !found.iter().any(|it| names_postgres(&it.name)))
-            }
-            _ => false,
-        };
+        let gone = matches!(Postmaster::open(&data_dir), Err(PostmasterError::NotRunning { .. }));
         // I2: a postmaster that runs in another directory, or is not visible, is not gone. So the instance that answers is
         // identified first. The guard is heard first too, because its fence may be why a restarted daemon finds no postmaster.
         let known = watched_any || held.answering.is_absent() && !held.awaits_guard.get();
@@ -198,7 +189,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_torn_pid_file_is_complained_of_once_a_change() {
+    async fn an_unreadable_pid_file_is_reported_once_for_each_change() {
         let said = Arc::new(AtomicUsize::new(0));
         let complaint = Complaint::new(Logger::root(Count(said.clone()), o!()));
         let dir = tempfile::tempdir().unwrap();
@@ -210,14 +201,14 @@ mod tests {
         };
         let file = dir.path().join("postmaster.pid");
         assert_eq!(check(3), 0, "no postmaster is not an error");
-        std::fs::write(&file, "\n").unwrap();
+        std::os::unix::fs::symlink(&file, &file).unwrap();
         assert_eq!(check(5), 1);
         std::fs::remove_file(&file).unwrap();
         std::fs::create_dir(&file).unwrap();
         assert_eq!(check(5), 2, "the problem is a different one");
         std::fs::remove_dir(&file).unwrap();
         assert_eq!(check(5), 2);
-        std::fs::write(&file, "\n").unwrap();
+        std::os::unix::fs::symlink(&file, &file).unwrap();
         assert_eq!(check(5), 3, "the problem was resolved in between");
     }
 }

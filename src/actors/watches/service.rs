@@ -14,7 +14,7 @@ use pgfo_postgres::{
 };
 use pgfo_system::control_file::ControlFile;
 use pgfo_system::finding::{Check, Finding, Findings};
-use pgfo_system::os::ProcessStat;
+use pgfo_system::proc;
 use slog::Logger;
 use std::cell::Cell;
 use std::fs::OpenOptions;
@@ -141,10 +141,7 @@ impl ServiceWatch {
 
     /// D5: returns false for a postmaster that is gone, or that a signal or a debugger has stopped. It is not merely slow.
     pub(crate) fn can_postmaster_run(&self) -> bool {
-        self.storage.postmaster().is_none_or(|pid| match ProcessStat::read(pid) {
-            Ok(stat) => stat.is_some_and(|stat| !matches!(stat.state, 'T' | 't' | 'Z')),
-            Err(_) => true,
-        })
+        self.storage.postmaster().is_none_or(|pid| proc::can_run(pid).unwrap_or(true))
     }
 
     /// D5: reports when the storage begins or ceases to hang. A standby with such storage is no successor.

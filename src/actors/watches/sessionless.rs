@@ -10,7 +10,7 @@ use pgfo_postgres::{
     Answer, ConnInfo, PostmasterStart, Probe, ProbeOutcome, Prober, Sessionless, StartupWait, Step,
 };
 use pgfo_system::finding::{Check, Finding};
-use pgfo_system::os::ProcessStat;
+use pgfo_system::proc;
 use slog::Logger;
 use std::cell::{Cell, RefCell};
 use std::error::Error;
@@ -58,7 +58,6 @@ impl SessionlessWatch {
         &self,
         prober: &mut Prober,
         (limits, local): (&ServiceLimits, &ConnInfo),
-        fresh: bool,
         deadline: Instant,
     ) -> (Probe, bool) {
         let published = Sessionless::of(&limits.data_dir);
@@ -66,7 +65,7 @@ impl SessionlessWatch {
             let outcome = ProbeOutcome::TimedOut { step: Step::Authenticate };
             Probe { outcome, latency: Nanos(0), fresh: true, is_full: false, detail: None }
         } else {
-            prober.probe(fresh, deadline).await
+            prober.probe(false, deadline).await
         };
         if let ProbeOutcome::Answered(answer) = &probe.outcome {
             self.see_session(answer).await;
@@ -97,8 +96,8 @@ impl SessionlessWatch {
     async fn see_session(&self, answer: &Answer) {
         if self.answered.get().is_none_or(|(_, started)| started != answer.postmaster_start) {
             // Without this PID, an inspection would name the postmaster as if it had been restarted, which is safe.
-            let backend = ProcessStat::read(answer.backend_pid).ok().flatten();
-            self.answered.set(backend.map(|it| (it.parent, answer.postmaster_start)));
+            let backend = proc::stat(answer.backend_pid).ok().flatten();
+            self.answered.set(backend.map(|stat| (stat.ppid, answer.postmaster_start)));
         }
         let Some(standby) = self.standby.take() else { return };
         standby.publish(false);

@@ -2,10 +2,9 @@
 
 use super::Common;
 use crate::call::call;
-use crate::width::{width, wrapped};
+use crate::width::{plain_table, width, wrapped};
 use crate::{load, pipe};
-use comfy_table::{ContentArrangement, Table, presets};
-use pgfo_api::call::CallError;
+use comfy_table::ContentArrangement;
 use pgfo_api::comparison::{Compare, Comparison, Difference, Kind, Severity};
 use pgfo_config::{Config, Conninfo};
 use pgfo_events::printable;
@@ -39,14 +38,11 @@ pub(super) fn run(common: &Common) -> anyhow::Result<Exit> {
 
 fn ask(common: &Common) -> Result<(Config, Comparison), Refusal> {
     let config = load(&common.config).map_err(|why| format!("{why:#}"))?;
-    let comparison: Comparison = call(&config, &config.node.name, &Compare {}, TIMEOUT)?.map_err(|why| {
-        let remedy =
-            if why == CallError::Unsupported { "; restart the daemon to complete the upgrade" } else { "" };
-        Refusal {
+    let comparison: Comparison =
+        call(&config, &config.node.name, &Compare {}, TIMEOUT)?.map_err(|why| Refusal {
             exit: Exit::Unreachable,
-            why: format!("{} could not compare the members: {why}{remedy}", config.node.name),
-        }
-    })?;
+            why: format!("{} could not compare the members: {why}", config.node.name),
+        })?;
     Ok((config, comparison))
 }
 
@@ -75,20 +71,18 @@ fn print(comparison: &Comparison, width: usize, out: &mut impl Write) -> io::Res
         let is_concerned =
             |member: &&String| differences.iter().flat_map(|it| &it.values).any(|it| it.member == **member);
         let members: Vec<&String> = members.iter().filter(is_concerned).collect();
-        let title = |member: &&String| match primary.as_ref() == Some(*member) {
-            true => format!("{member} (primary)"),
-            false => (*member).clone(),
+        let title = |member: &&String| {
+            if primary.as_ref() == Some(*member) { format!("{member} (primary)") } else { (*member).clone() }
         };
-        let mut table = Table::new();
-        table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
-        table.set_width(u16::try_from(width).unwrap_or(u16::MAX));
-        table.set_header([String::new(), "key".to_owned()].into_iter().chain(members.iter().map(title)));
+        let mut table =
+            plain_table([String::new(), "key".to_owned()].into_iter().chain(members.iter().map(title)));
+        table
+            .set_content_arrangement(ContentArrangement::Dynamic)
+            .set_width(u16::try_from(width).unwrap_or(u16::MAX));
         table.add_rows(differences.iter().map(|difference| row(difference, &members)));
-        for (at, column) in table.column_iter_mut().enumerate() {
-            column.set_padding((0, if at == 0 { 1 } else { 2 }));
-        }
-        table.lines().try_for_each(|line| writeln!(out, "{}", line.trim_end()))?;
-        writeln!(out)?;
+        // The mark in the first column belongs to the key.
+        table.column_iter_mut().take(1).for_each(|column| _ = column.set_padding((0, 1)));
+        writeln!(out, "{}\n", table.trim_fmt())?;
         for severity in [Severity::Fault, Severity::Hint, Severity::Ignored] {
             if differences.iter().any(|it| it.severity == severity) {
                 let (mark, meaning) = legend(severity);

@@ -185,7 +185,7 @@ fn ask(config: &Config, member: &str, request: &SetSettings) -> Result<Answer, R
         Err(local) => (Reach::Unknown, local.why),
         Ok(Err(why @ CallError::Unreachable)) => (Reach::Unreachable, why.to_string()),
         Ok(Err(why @ CallError::TimedOut)) => (silent, why.to_string()),
-        Ok(Err(why @ CallError::Unsupported)) => (Reach::Refused, format!("{why}; upgrade pgfo there first")),
+        Ok(Err(why @ CallError::Unsupported)) => (Reach::Refused, why.to_string()),
         Ok(Err(CallError::Refused(why))) => match why.code.as_str() {
             POSTGRES_UNREACHABLE => (Reach::Unreachable, why.message),
             UNKNOWN_OUTCOME => (silent, why.message),

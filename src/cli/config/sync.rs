@@ -148,9 +148,8 @@ fn failure(why: &CallError, only_reads: bool) -> (State, String) {
     match why {
         CallError::TimedOut if !only_reads => (State::Unknown, why.to_string()),
         CallError::Unreachable | CallError::TimedOut => (State::Unreachable, why.to_string()),
-        CallError::Unsupported => (State::Refused, format!("{why}; upgrade pgfo there first")),
         CallError::Refused(error) if error.code == NO_ANSWER => (State::Unreachable, why.to_string()),
-        CallError::Refused(_) => (State::Refused, why.to_string()),
+        CallError::Refused(_) | CallError::Unsupported => (State::Refused, why.to_string()),
     }
 }
 

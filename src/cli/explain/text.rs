@@ -31,14 +31,14 @@ impl<'a> Origin<'a> {
     /// excerpt does not cover.
     pub(super) fn needs_reservations(self, logs: &[Gathered]) -> bool {
         let mut files = logs.iter().flat_map(Gathered::files);
-        matches!(self, Self::Named) || files.any(|file| file.audit.verdict() != Verdict::Identical)
+        matches!(self, Self::Named) || files.any(|file| !file.audit.verdict().is_sound())
     }
 }
 
 /// Prints the problems with the logs. They precede the report.
 pub fn reservations(logs: &[Gathered], out: &mut impl Write) -> io::Result<()> {
     let files = logs.iter().flat_map(Gathered::files);
-    for log in files.filter(|log| log.audit.verdict() != Verdict::Identical) {
+    for log in files.filter(|log| !log.audit.verdict().is_sound()) {
         let (path, style) = (log.path.display(), BAD);
         let why = match log.audit.verdict() {
             Verdict::Unreadable => "this report uses only the part of it that could be read",

@@ -150,11 +150,6 @@ fn checked(server: Server, answer: Answer) -> Result<Checked, Refusal> {
             ));
         }
         Ok(Some(http)) => http,
-        Err(CallError::Unsupported) => {
-            return Err(Refusal::refused(format!(
-                "the release of pgfo on {name} has no HTTP server; upgrade it"
-            )));
-        }
         Err(why) => {
             let why = format!(
                 "could not ask {name} for its HTTP server: {why}; start that daemon, or pass --http-url {name}=http://HOST:PORT"
@@ -201,7 +196,6 @@ mod tests {
             (Ok(Some(hidden)), Exit::Refused, "listens only on 127.0.0.1:8008"),
             (Ok(Some(ipv4)), Exit::Refused, "such as \"[::]:8008\""),
             (Ok(Some(forged)), Exit::Refused, "the HTTP address"),
-            (Err(CallError::Unsupported), Exit::Refused, "upgrade it"),
             (Err(CallError::Unreachable), Exit::Unreachable, "--http-url db2="),
         ] {
             let refusal = checked(server.clone(), answer).unwrap_err();

@@ -46,7 +46,7 @@ impl PrimaryConfiguration {
             Some(config) => keys::own_visitor(config)?,
             None => keys::visitor(invitation)?,
         };
-        // A daemon of an earlier release does not answer, but its role may read the files.
+        // If the daemon does not answer, an unrestricted role can read the files.
         let read = keys::read_snapshot(&visitor, name, address).or_else(|why| {
             match invitation.access.is_restricted {
                 true => Err(why.context("its daemon did not send it")),

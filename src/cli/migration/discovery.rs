@@ -24,6 +24,7 @@ use pgfo_set_up::neighbors::{self, Neighbors};
 use pgfo_set_up::service::{self, same_file};
 use pgfo_set_up::transfer::sections;
 use pgfo_set_up::{boot, network, settings, starters, systemd};
+use pgfo_system::proc;
 use pgfo_system::program::{Limit, Run as _};
 use std::path::{Path, PathBuf};
 
@@ -364,9 +365,8 @@ fn find_launchers(record: &mut Migration, instance: &Instance) -> Result<(), Ref
     for other in found {
         let launcher = match (other.unit, other.pid) {
             (Some(unit), _) => of_unit(unit),
-            (None, Some(pid)) => {
-                own_unit(pid)?.map_or_else(|| Launcher::Command(managers::strings(pid, "cmdline")), of_unit)
-            }
+            (None, Some(pid)) => own_unit(pid)?
+                .map_or_else(|| Launcher::Command(proc::arguments(pid).unwrap_or_default()), of_unit),
             (None, None) => continue,
         };
         if !record.launchers.contains(&launcher) {

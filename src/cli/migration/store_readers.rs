@@ -4,8 +4,9 @@
 use anyhow::Context as _;
 use pgfo_config::import::{Patroni, top_level_scalars};
 use pgfo_set_up::manager_files::{self, ManagerFile};
-use pgfo_set_up::managers::{self, Manager};
+use pgfo_set_up::managers::Manager;
 use pgfo_set_up::migration::Migration;
+use pgfo_system::proc;
 use pgfo_system::program::{Limit, Run as _};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -38,7 +39,9 @@ impl Options {
     }
 
     fn of_process(pid: i32, prefix: &str) -> Self {
-        Self::new(&managers::strings(pid, "cmdline"), managers::environment(pid), prefix)
+        // A process that has exited has no options.
+        let variables = proc::environment(pid).unwrap_or_default();
+        Self::new(&proc::arguments(pid).unwrap_or_default(), variables.into_iter(), prefix)
     }
 
     /// Adds options of a lower precedence.
@@ -83,11 +86,11 @@ impl VipManager {
 }
 
 fn processes(record: &Migration, program: &str) -> anyhow::Result<Vec<i32>> {
-    let is_reader = |pid: &i32| {
-        record.former.manager == Manager::Patroni
-            && managers::strings(*pid, "comm").concat().trim() == program
-    };
-    Ok(managers::processes().context("could not list the processes")?.filter(is_reader).collect())
+    if record.former.manager != Manager::Patroni {
+        return Ok(Vec::new());
+    }
+    let all = proc::processes().context("could not list the processes")?;
+    Ok(all.iter().filter(|stat| stat.comm == program).map(|stat| stat.pid).collect())
 }
 
 /// The operator may have deleted the file since the migration began.

@@ -2,9 +2,9 @@
 
 use pgfo_host::exit::Refusal;
 use pgfo_set_up::instance::Instance;
-use pgfo_set_up::managers;
 use pgfo_set_up::migration::{Launcher, Migration, PostgresUnit};
 use pgfo_set_up::systemd;
+use pgfo_system::proc;
 use std::path::Path;
 
 /// The variables that systemd, a shell or PostgreSQL's own programs set for any postmaster.
@@ -42,8 +42,12 @@ pub(super) fn lost_variables(instance: &Instance, unit: &PostgresUnit) -> Option
         USUAL.split(' ').any(|usual| usual == name)
             || ["LC_", "PG_", "PGFO_", "MEMORY_PRESSURE_"].iter().any(|prefix| name.starts_with(prefix))
     };
-    let names: Vec<String> =
-        managers::environment(instance.pid).map(|(name, _)| name).filter(|name| !is_usual(name)).collect();
+    let names: Vec<String> = proc::environment(instance.pid)
+        .into_iter()
+        .flatten()
+        .map(|(name, _)| name)
+        .filter(|name| !is_usual(name))
+        .collect();
     (!unit.ran_postgres && !names.is_empty()).then(|| {
         let place = match pgfo_set_up::boot::start_conf(&unit.name) {
             Some(file) => format!("in {}", file.with_file_name("environment").display()),

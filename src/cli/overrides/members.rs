@@ -174,8 +174,7 @@ pub(super) fn offer(
             CallError::Unreachable => {
                 format!("{name} is unreachable, and receives the change when it connects")
             }
-            CallError::Unsupported => format!("{name} receives the change when it runs this release of pgfo"),
-            CallError::TimedOut | CallError::Refused(_) => {
+            CallError::TimedOut | CallError::Refused(_) | CallError::Unsupported => {
                 is_complete = false;
                 format!("{name} has not applied the change: {why}")
             }

@@ -114,7 +114,7 @@ fn change(
     crate::require_data_member(config)?;
     let Some((primary, on_primary, in_force)) = before.primary() else {
         return Err(Refusal::refused(
-            "only the primary can put a mode in force, and no primary with this release of pgfo answered: see `pgfo status`",
+            "only the primary can put a mode in force, and no primary answered: see `pgfo status`",
         ));
     };
     let (old, newest) = (in_force.replication, before.overrides());
@@ -211,8 +211,7 @@ fn check_members(replies: &Replies<'_>, in_force: &InForce, wanted: Replication)
     let unfit: String = unfit.collect();
     if !unfit.is_empty() {
         return Err(Refusal::refused(format!(
-            "quorum commit needs every voter to be reachable and to run a release that supports it; start or upgrade these \
-             members, and run the command again:{unfit}"
+            "quorum commit needs every voter to be reachable; start these members, and run the command again:{unfit}"
         )));
     }
     let standbys = replies.0.iter().filter(|(member, reply)| match reply {
@@ -232,15 +231,6 @@ fn check_members(replies: &Replies<'_>, in_force: &InForce, wanted: Replication)
 
 /// Q15: checks that the members can provide a copy in another location, whichever of them is the primary.
 fn check_locations(preview: &Replies<'_>) -> Result<(), Refusal> {
-    let is_older = |it: &Inspected| {
-        it.replication.effective.confirm.is_any() && it.overrides.replication.value.is_some()
-    };
-    if let Some((older, _)) = preview.answered().find(|(_, it)| is_older(it)) {
-        return Err(Refusal::refused(format!(
-            "{} runs a release without --confirm: upgrade pgfo there first",
-            older.name
-        )));
-    }
     let able = preview.answered().filter(|(_, it)| it.replication.may_confirm);
     if able.map(|(member, _)| &member.location).collect::<BTreeSet<_>>().len() < 2 {
         return Err(Refusal::refused(

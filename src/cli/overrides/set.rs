@@ -82,10 +82,9 @@ fn wanted(args: &SetArgs, config: &Config) -> Result<Wanted, Refusal> {
 /// Returns the members that keep WAL as witnesses.
 ///
 /// # Errors
-/// Refuses unless every member that has a vote answers, and runs a release with `pgfo set`.
+/// Refuses unless every member that has a vote answers.
 pub(crate) fn wal_witnesses(config: &Config) -> Result<Vec<String>, Refusal> {
     let replies = Replies::collect(config, None)?;
-    require_release(&replies)?;
     if let Some((member, Err(why))) = replies.0.iter().find(|(member, reply)| member.votes && reply.is_err())
     {
         return Err(Refusal::refused(format!(
@@ -94,20 +93,6 @@ pub(crate) fn wal_witnesses(config: &Config) -> Result<Vec<String>, Refusal> {
         )));
     }
     Ok(settings(&replies).filter(|(_, it)| it.keeps_wal).map(|(name, _)| name.to_owned()).collect())
-}
-
-fn require_release(replies: &Replies<'_>) -> Result<(), Refusal> {
-    let is_older = |reply: &Result<pgfo_api::overrides::Inspected, _>| match reply {
-        Ok(inspected) => inspected.settings.is_none(),
-        Err(why) => *why == CallError::Unsupported,
-    };
-    match replies.0.iter().find(|(_, reply)| is_older(reply)) {
-        Some((member, _)) => Err(Refusal::refused(format!(
-            "{} runs an earlier release of pgfo: upgrade it first",
-            member.name
-        ))),
-        None => Ok(()),
-    }
 }
 
 /// Checks a change on all members, and makes it.
@@ -130,7 +115,6 @@ pub(crate) fn change_on(
 ) -> Result<Exit, Refusal> {
     require_data_member(config)?;
     let before = Replies::collect(config, None)?;
-    require_release(&before)?;
     before.require_majority()?;
     if needs_all {
         before.require_data_members(config)?;
@@ -176,7 +160,7 @@ pub(crate) fn change_on(
 }
 
 fn settings<'a>(replies: &'a Replies<'_>) -> impl Iterator<Item = (&'a str, &'a MemberSettings)> {
-    replies.answered().filter_map(|(member, it)| Some((member.name.as_str(), it.settings.as_ref()?)))
+    replies.answered().map(|(member, it)| (member.name.as_str(), &it.settings))
 }
 
 /// Refuses a changed value that is valid, but with which some of the members could not work.
@@ -228,7 +212,7 @@ fn require_usable_address(config: &Config, next: &Config) -> Result<(), Refusal>
 fn show(replies: &Replies<'_>, report: &mut Report) -> Exit {
     // A witness has only some of the keys.
     let complete = replies.answered().max_by_key(|(member, _)| member.conninfo.is_some()).map(|(_, it)| it);
-    let mut values = complete.and_then(|it| it.settings.clone()).unwrap_or_default().values;
+    let mut values = complete.map(|it| it.settings.values.clone()).unwrap_or_default();
     values.retain(|key, _| {
         complete.is_some_and(|it| it.overrides.settings.get(key).is_some_and(|it| it.value.is_some()))
     });

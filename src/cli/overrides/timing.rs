@@ -3,7 +3,6 @@
 use super::members::{KEYS, Replies, joined_data_members, offer, source};
 use crate::report::Report;
 use crate::{Target, load};
-use pgfo_api::call::CallError;
 use pgfo_api::overrides::Inspected;
 use pgfo_api::stalls::{StallMargin, seconds};
 use pgfo_config::{Config, Override, Overrides, Preset};
@@ -64,19 +63,8 @@ fn change(
     report: &mut Report,
 ) -> Result<Exit, Refusal> {
     crate::require_data_member(config)?;
-    // Members with different heartbeat intervals would take each other for unreachable.
-    if let Some((member, _)) = before.0.iter().find(|(_, reply)| matches!(reply, Err(CallError::Unsupported)))
-    {
-        let name = &member.name;
-        return Err(Refusal::refused(format!(
-            "{name} runs a release of pgfo without timing presets: upgrade it first"
-        )));
-    }
     before.require_majority()?;
     before.require_data_members(config)?;
-    if matches!(value, Some(Preset::Stall(_))) {
-        require_durations(before, report)?;
-    }
     let newest = before.overrides();
     let highest = before.edition(|it| it.timing.edition);
     let is_new = newest.timing.value != value || highest > newest.timing.edition;
@@ -104,25 +92,6 @@ fn change(
     let outdated = "The clients' timeouts follow the timing: run `pgfo status --connection-string` and `pgfo haproxy` again.";
     report.lines.extend(is_new.then(|| outdated.to_owned()));
     Ok(if is_complete { shown } else { Exit::Degraded })
-}
-
-/// Refuses if a member's release knows only the named presets. Such a member could not read the overrides any more.
-fn require_durations(replies: &Replies<'_>, report: &mut Report) -> Result<(), Refusal> {
-    for (member, reply) in &replies.0 {
-        let name = &member.name;
-        match reply {
-            Ok(inspected) if inspected.timing.stalls.is_none() => {
-                return Err(Refusal::refused(format!(
-                    "{name} runs a release of pgfo that has only the named presets: upgrade it first"
-                )));
-            }
-            Ok(_) => {}
-            Err(_) => {
-                report.warn(format!("{name} did not answer; it needs pgfo 0.4 or later for this timing"))
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Returns each member with its value if the values differ, and an empty text otherwise.
@@ -154,9 +123,8 @@ fn show(replies: &Replies<'_>, report: &mut Report) -> Exit {
     replies.list(report, header, cells, |it| json!(it.timing));
     report.set("override", replies.overrides().timing);
     let primary = replies.primary().map(|(member, inspected, _)| (member, inspected));
-    if let Some(stalls) =
-        primary.into_iter().chain(replies.answered()).find_map(|(_, it)| it.timing.stalls.as_ref())
-    {
+    if let Some((_, inspected)) = primary.or_else(|| replies.answered().next()) {
+        let stalls = &inspected.timing.stalls;
         report.lines.extend(stalls.iter().filter_map(StallMargin::sentence));
         report.warnings.extend(stalls.iter().filter_map(StallMargin::warning));
     }
@@ -178,28 +146,4 @@ fn show(replies: &Replies<'_>, report: &mut Report) -> Exit {
         .extend(differs.then(|| "the members have different timing; see `pgfo config diff`".to_owned()));
     let has_conflict = replies.answered().any(|(_, it)| it.timing.conflict.is_some());
     if differs || has_conflict { Exit::Degraded } else { Exit::Ok }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_duration_is_refused_for_release_0_3_but_not_for_a_member_that_is_down() {
-        let replication = pgfo_config::Replication::ASYNCHRONOUS;
-        let older = json!({
-            "overrides": {},
-            "replication": {"effective": replication, "file": replication, "may_confirm": true},
-            "timing": {"preset": "fast", "file": "fast", "lease_ms": 700, "heartbeat_ms": 150, "tolerated_stall_ms": 436, "hiding_keys": []},
-        });
-        let text = "cluster.name = 'c'\nnode.name = 'a'\n\
-            postgres = { conninfo = 'host=h', data_directory = '/d', bin_directory = '/b' }\n\
-            [[member]]\nname = 'a'\naddress = '127.0.0.1:1'\nconninfo = 'host=h'";
-        let config = Config::parse(std::path::Path::new("pgfo.toml"), text).unwrap().0;
-        let mut report = Report::new(true, true, KEYS);
-        let mut check = |reply| require_durations(&Replies(vec![(config.this_member(), reply)]), &mut report);
-        assert!(check(Ok(serde_json::from_value(older).unwrap())).is_err());
-        assert!(check(Err(CallError::Unreachable)).is_ok());
-        assert_eq!(report.warnings.len(), 1);
-    }
 }

@@ -22,6 +22,8 @@ use std::time::Duration;
 const START_MAX: Duration = Duration::from_secs(600);
 /// A service manager restarts a stopped service within seconds.
 const UNIT_MAX: Duration = Duration::from_secs(20);
+/// Timeout for a postmaster to write the `postmaster.pid` that it has created.
+const LOCK_FILE_MAX: Duration = Duration::from_secs(20);
 /// Starts the unit `$0` when a line arrives, and ends without any effect when the pipe is closed.
 const START_ON_REQUEST: &str = r#"read -r _ && exec systemctl start --no-block -- "$0""#;
 
@@ -122,9 +124,34 @@ pub(super) fn runs(job: &Job) -> Result<bool, Refusal> {
     Ok(postmaster(&job.data_dir)?.is_some())
 }
 
-fn postmaster(data_dir: &Path) -> anyhow::Result<Option<Postmaster>> {
-    match Postmaster::open(data_dir) {
-        Err(PostmasterError::NotRunning { .. }) => Ok(None),
-        opened => Ok(Some(opened?)),
+/// A postmaster creates `postmaster.pid` before it writes it, so this waits for the contents.
+fn postmaster(data_dir: &Path) -> Result<Option<Postmaster>, Refusal> {
+    poll(LOCK_FILE_MAX, || match Postmaster::open(data_dir) {
+        Ok(running) => Ok(Progress::Done(Some(running))),
+        Err(PostmasterError::NotRunning { .. }) => Ok(Progress::Done(None)),
+        Err(why @ PostmasterError::Malformed { .. }) => Ok(Progress::Pending(why.to_string())),
+        Err(why) => Err(anyhow::Error::from(why).into()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_postmaster_that_has_yet_to_write_its_lock_file_is_awaited() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("postmaster.pid"), "").unwrap();
+        assert!(postmaster(dir.path()).unwrap().is_none(), "a crash has left the file empty");
+
+        // A real postmaster cannot be held between the two steps.
+        let program = dir.path().join("postgres");
+        std::os::unix::fs::symlink("/bin/sh", &program).unwrap();
+        let mut slow = Command::new(program);
+        slow.args(["-c", "echo; sleep 0.3; echo $$ >> postmaster.pid; read -r _"]).current_dir(&dir);
+        let mut slow = slow.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        std::io::Read::read_exact(slow.stdout.as_mut().unwrap(), &mut [0]).unwrap();
+        assert_eq!(postmaster(dir.path()).unwrap().unwrap().pid().cast_unsigned(), slow.id());
+        slow.wait().unwrap();
     }
 }

@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 
 /// Arguments of `pgfo replay`.
 ///
-/// Exit codes: 0 if all decisions are identical, 1 if a decision differs, 2 for a usage error, 3 if a log is unreadable from
+/// Exit codes: 0 if no derived decision differs, 1 if a decision differs, 2 for a usage error, 3 if a log is unreadable from
 /// some record on, 4 if a decision differs but another core revision recorded it.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Exit codes: 0 every decision was reproduced; 1 a decision differs; 3 a log is damaged; 4 a decision differs, \
+    after_help = "Exit codes: 0 the logs are intact, and no decision differs; 1 a decision differs; 3 a log is damaged; 4 a decision differs, \
                   but another release recorded the log."
 )]
 pub struct ReplayArgs {

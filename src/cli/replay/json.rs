@@ -3,7 +3,7 @@
 use super::ReplayArgs;
 use pgfo_core::CORE_REVISION;
 use pgfo_host::exit::Exit;
-use pgfo_log::analysis::{Deviation, Log, StoryLine, Timeline};
+use pgfo_log::analysis::{Deviation, Log, StoryLine, Timeline, Underived};
 use pgfo_replay::WallNanos;
 use serde::Serialize;
 use std::borrow::Cow;
@@ -44,7 +44,9 @@ struct LogReport<'a> {
     incarnations: Vec<String>,
     process_starts: u64,
     decisions_checked: u64,
-    verdict: &'static str,
+    /// The decisions that this release cannot derive again, by the release that recorded them.
+    not_derived: &'a [Underived],
+    verdict: String,
     divergence_count: u64,
     divergences: Vec<DivergenceReport<'a>>,
     /// The record at which a role panicked. No decision was derived from this record on.
@@ -82,7 +84,7 @@ struct LineReport<'a> {
     term: Option<u64>,
     /// `decision` or `observation`.
     kind: &'static str,
-    level: &'static str,
+    level: String,
     subject: &'static str,
     text: &'a str,
     cause: Option<u64>,
@@ -139,7 +141,8 @@ fn log_report<'a>(log: &'a Log, args: &ReplayArgs) -> LogReport<'a> {
         incarnations: audit.incarnations.iter().map(|i| format!("{:016x}", i.0)).collect(),
         process_starts: audit.starts,
         decisions_checked: audit.decisions_checked,
-        verdict: audit.verdict().word(),
+        not_derived: &audit.underived,
+        verdict: audit.verdict().to_string(),
         divergence_count: audit.divergence_count,
         divergences: audit.divergences.iter().map(divergence_report).collect(),
         derived_until: audit.derived_until.map(|seq| seq.0),
@@ -174,7 +177,7 @@ fn line_report<'a>(log: &'a Log, line: &'a StoryLine) -> LineReport<'a> {
         member: log.audit.member(),
         term: line.line.term.map(|term| term.0),
         kind: if line.line.decision { "decision" } else { "observation" },
-        level: line.line.level.word(),
+        level: line.line.level.to_string(),
         subject: line.line.subject,
         text: &line.line.text,
         cause: line.cause.map(|seq| seq.0),

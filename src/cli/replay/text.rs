@@ -4,7 +4,7 @@ use super::ReplayArgs;
 use super::differing::differing;
 use anstyle::{AnsiColor, Style};
 use pgfo_core::CORE_REVISION;
-use pgfo_log::analysis::{Audit, Deviation, Log, Missing, StoryLine, Timeline, Verdict, time};
+use pgfo_log::analysis::{Audit, Deviation, Log, Missing, StoryLine, Timeline, Underived, Verdict, time};
 use pgfo_story::{Level, grouped};
 use pgfo_system::text::counted;
 use std::io::{self, Write};
@@ -187,6 +187,9 @@ pub(crate) fn verdict(log: &Log, out: &mut impl Write) -> io::Result<()> {
             let counts = format!("{records} records, {checked} decisions re-derived, none differs");
             writeln!(out, "{name}: {GOOD}identical{GOOD:#}: {counts}")?;
         }
+        Verdict::NotDerived => {
+            writeln!(out, "{name}: {GOOD}intact{GOOD:#}: {records} records, no decision re-derived")?;
+        }
         Verdict::Diverged | Verdict::DivergedFromOtherRevision => {
             writeln!(
                 out,
@@ -216,7 +219,24 @@ pub(crate) fn verdict(log: &Log, out: &mut impl Write) -> io::Result<()> {
             )?;
         }
     }
+    audit.underived.iter().try_for_each(|part| underived(part, out))?;
     divergences(audit, out)
+}
+
+fn underived(part: &Underived, out: &mut impl Write) -> io::Result<()> {
+    let decisions = counted(grouped(part.decisions), "decision", "decisions");
+    if part.core_revision == CORE_REVISION {
+        return writeln!(
+            out,
+            "  {decisions} not re-derived, because the log lacks the checkpoint of the upgrade"
+        );
+    }
+    let (version, revision) = (printable(&part.version), part.core_revision);
+    writeln!(
+        out,
+        "  {decisions} of core revision {revision} not re-derived; to verify them, let pgfo {version} replay a log or an incident \
+         file that it wrote"
+    )
 }
 
 fn divergences(audit: &Audit, out: &mut impl Write) -> io::Result<()> {

@@ -63,8 +63,7 @@ fn cell(row: &Row, to: &str, target: Target) -> (Style, String) {
     let Some(link) = row.links.iter().find(|link| link.to == to) else { return (DIM, "unknown".to_owned()) };
     match target(link) {
         None => (DIM, "-".to_owned()),
-        Some(Measurement { reachable: false, .. }) => (BAD, "FAILED".to_owned()),
-        Some(Measurement { time_us: None, .. }) => (Style::new(), "connected".to_owned()),
+        Some(Measurement { time_us: None, .. }) => (BAD, "FAILED".to_owned()),
         Some(Measurement { time_us: Some(us), .. }) => {
             (Style::new(), format!("{}.{} ms", us / 1000, us % 1000 / 100))
         }
@@ -107,11 +106,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_of_an_earlier_release_is_no_failure() {
+    fn only_the_own_row_must_be_known() {
         let reached = |time_us| Some(Measurement { reachable: true, time_us, error: None });
         let links = vec![
             Link { to: "new".to_owned(), daemon: None, postgres: reached(Some(1250)) },
-            Link { to: "old".to_owned(), daemon: reached(None), postgres: reached(Some(2000)) },
+            Link { to: "old".to_owned(), daemon: reached(Some(300)), postgres: reached(Some(2000)) },
         ];
         let unknown = |from: &str| Row {
             from: from.to_owned(),
@@ -124,7 +123,7 @@ mod tests {
         print(&matrix, 80, &mut out).unwrap();
         let text = anstream::adapter::strip_str(&String::from_utf8(out).unwrap()).to_string();
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-        for part in ["new - connected old unknown unknown", "new 1.2 ms 2.0 ms", "could not ask old"] {
+        for part in ["new - 0.3 ms old unknown unknown", "new 1.2 ms 2.0 ms", "could not ask old"] {
             assert!(text.contains(part), "{text}");
         }
         assert!(is_sound(&matrix));

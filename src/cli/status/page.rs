@@ -2,7 +2,7 @@
 //! columns are omitted.
 
 use crate::replay::text::{BAD, BOLD, DIM, GOOD, WARNING, printable};
-use crate::width::wrapped;
+use crate::width::{plain_table, wrapped};
 use anstyle::Style;
 use pgfo_api::operation::ClaimState;
 use pgfo_api::status::{Health, Member, REPLAY_BACKLOG_LARGE, Role, SeesPrimary, StatusReport, bytes};
@@ -75,8 +75,6 @@ fn lsn(report: &StatusReport, m: &Member) -> String {
     or_dash(position(m).or_else(|| report.replication.store_of(&m.name).map(|store| &store.end_lsn)))
 }
 
-const GAP: &str = "  ";
-
 /// Prints a report in lines of at most `width`, unless a name alone is longer.
 pub(super) fn print(
     report: &StatusReport,
@@ -127,7 +125,7 @@ pub(super) fn print(
         writeln!(out, "{}\n", lines("", &format!("The runbook is {PAGE}")))?;
     }
     match table(report, width) {
-        Some(rows) => rows.iter().try_for_each(|row| writeln!(out, "{row}"))?,
+        Some(table) => writeln!(out, "{table}")?,
         None => list(report, width, out)?,
     }
     writeln!(out)?;
@@ -181,24 +179,20 @@ fn styled(style: Style, start: &str, text: &str, out: &mut impl Write) -> io::Re
 }
 
 /// Returns the table with as many columns as fit. Returns `None` if even the required columns do not fit.
-fn table(report: &StatusReport, width: usize) -> Option<Vec<String>> {
-    let mut columns: Vec<(Option<u8>, Vec<String>)> = columns(report)
-        .map(|column| {
-            let cells = report.members.iter().map(|member| (column.cell)(report, member));
-            (column.gives_way, std::iter::once(column.title.to_owned()).chain(cells).collect())
-        })
-        .collect();
-    let width_of = |cells: &[String]| cells.iter().map(|cell| cell.chars().count()).max().unwrap_or(0);
-    let gaps = |columns: usize| GAP.len() * columns.saturating_sub(1);
-    while columns.iter().map(|(_, cells)| width_of(cells)).sum::<usize>() + gaps(columns.len()) > width {
-        let least = columns.iter().filter_map(|(gives_way, _)| *gives_way).min()?;
-        columns.retain(|(gives_way, _)| *gives_way != Some(least));
+fn table(report: &StatusReport, width: usize) -> Option<String> {
+    let mut shown: Vec<_> = columns(report).collect();
+    loop {
+        let mut table = plain_table(shown.iter().map(|column| column.title));
+        for member in &report.members {
+            table.add_row(shown.iter().map(|column| (column.cell)(report, member)));
+        }
+        let text = table.trim_fmt();
+        if text.lines().all(|line| line.chars().count() <= width) {
+            return Some(text);
+        }
+        let least = shown.iter().filter_map(|column| column.gives_way).min()?;
+        shown.retain(|column| column.gives_way != Some(least));
     }
-    let row = |at: usize| {
-        let cells = columns.iter().map(|(_, cells)| format!("{:<1$}", cells[at], width_of(cells)));
-        cells.collect::<Vec<_>>().join(GAP).trim_end().to_owned()
-    };
-    Some((0..=report.members.len()).map(row).collect())
 }
 
 /// Prints each member as a paragraph, because names can be up to 63 characters long.
@@ -312,7 +306,7 @@ mod tests {
             announced: Some(members[0].name.clone()),
             health: if faults.is_empty() { Health::Healthy } else { Health::Degraded },
             out_of_touch: false,
-            settling: Some(false),
+            settling: false,
             complaints: faults.iter().map(ToString::to_string).collect(),
             faults,
             hints: Vec::new(),

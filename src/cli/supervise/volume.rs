@@ -12,6 +12,7 @@ use pgfo_postgres::{Postmaster, SUPERVISOR_SETTINGS};
 use pgfo_set_up::files::{self, Owner};
 use pgfo_system::finding::Check;
 use pgfo_system::os::if_there;
+use pgfo_system::proc;
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{Pid, Signal, getpid, kill_process};
@@ -97,8 +98,7 @@ impl Volume {
             let links = files(pid).filter_map(|link| fs::read_link(link).ok());
             *pid == getpid() || links.into_iter().any(|target| target.ends_with("supervisor.lock"))
         };
-        let pids = entries(Path::new("/proc"))?
-            .filter_map(|it| Pid::from_raw(it.file_name()?.to_str()?.parse().ok()?));
+        let pids = proc::processes()?.into_iter().filter_map(|stat| Pid::from_raw(stat.pid));
         for pid in pids.filter(|pid| holds(pid) && !is_supervisor(pid)) {
             if_there(kill_process(pid, Signal::KILL).map_err(io::Error::from))
                 .with_context(|| format!("could not kill process {pid}"))?;

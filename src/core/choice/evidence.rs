@@ -39,7 +39,6 @@ pub struct Attempt {
     /// Another candidate has yielded to this one.
     pub was_yielded_to: bool,
     pub yields: u8,
-    pub has_fetch_failed: bool,
     /// The time for the responses is over.
     pub has_waited: bool,
     /// A reachable WAL store is about to report its position.

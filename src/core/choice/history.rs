@@ -1,6 +1,6 @@
 //! Compares two histories (E3). Timelines form a tree, so a greater position need not contain a smaller one.
 
-use crate::{Change, Plant, Revision, planted};
+use crate::{Plant, planted};
 use core::cmp::Ordering;
 use pgfo_events::{Announcement, Lineage, Lsn, Position, SyncState};
 
@@ -24,16 +24,9 @@ pub struct History<'a> {
     pub winners: &'a [Announcement],
     /// The synchronous state that binds the election, or `None` with asynchronous replication.
     pub state: Option<&'a SyncState>,
-    /// The core revision whose rules apply.
-    pub revision: Revision,
 }
 
 impl History<'_> {
-    /// Returns whether a change is part of the rules that decide the election.
-    pub const fn applies(&self, change: Change) -> bool {
-        self.revision.applies(change)
-    }
-
     /// Returns how the history that ends at `one` relates to the history that ends at `other`.
     pub fn relation(&self, one: Position, other: Position) -> Relation {
         let shared = self.path(one).find_map(|mine| {
@@ -57,7 +50,7 @@ impl History<'_> {
 
     /// Q3: returns `end` on the timeline that has written it. Damage can leave data on a timeline whose fork it no longer reaches.
     pub(super) fn written_at(&self, end: Position) -> Position {
-        if !self.applies(Change::EndBeforeForkIsOnParent) || planted(Plant::EndBeforeForkCounts) {
+        if planted(Plant::EndBeforeForkCounts) {
             return end;
         }
         let parent = self.path(end).skip(1).take_while(|fork| end.lsn < fork.lsn).last();
@@ -89,15 +82,13 @@ impl History<'_> {
 
     /// Q3: returns whether `own` is the timeline of an earlier winner that forked before the state's floor.
     pub(super) fn forked_before_floor(&self, own: Lineage) -> bool {
-        if !self.applies(Change::EarlyForkLacksFloor) || planted(Plant::EarlyForkContainsFloor) {
+        if planted(Plant::EarlyForkContainsFloor) {
             return false;
         }
         let Some((state, winner)) = self.state.zip(self.opener(own)) else { return false };
         let Some((floor, (lineage, lsn))) = state.floor.zip(winner.forked) else { return false };
         let fork = Position { lineage, lsn };
-        let lacks_floor = fork < floor
-            || self.applies(Change::ForkBesideFloorLacksFloor)
-                && self.relation(fork, floor) == Relation::Forked;
+        let lacks_floor = fork < floor || self.relation(fork, floor) == Relation::Forked;
         lacks_floor
             && winner.primary != state.primary
             && own > floor.lineage
@@ -106,25 +97,25 @@ impl History<'_> {
 
     /// Q13: returns whether no candidate on `lineage` can be proven, so that its WAL does not count in a comparison.
     pub fn is_superseded(&self, lineage: Lineage) -> bool {
-        self.forked_before_floor(lineage) && !planted(Plant::SkippedTimelineBlocks)
+        if planted(Plant::SkippedTimelineBlocks) {
+            return false;
+        }
+        self.forked_before_floor(lineage)
     }
 
     /// Q3: returns whether `copy` shows that the state's primary, which reports `end`, has lost WAL. PostgreSQL sends only WAL
     /// that it has flushed, so no other member is ahead of a primary on that primary's own timeline.
     pub(crate) fn disproves_primary(&self, state: &SyncState, end: Position, copy: Position) -> bool {
+        if planted(Plant::PrimaryNeverBehind) {
+            return false;
+        }
         let wrote = self.winners.iter().any(|w| w.primary == state.primary && w.lineage == end.lineage);
         // E16: the election that set this floor has already decided about the WAL after it.
-        let is_decided = self.applies(Change::OwnPromotionsAreTracked)
-            && state.floor == Some(end)
+        let is_decided = state.floor == Some(end)
             && self
                 .winners
                 .iter()
                 .all(|winner| winner.term < state.version.term && winner.lineage <= end.lineage);
-        self.applies(Change::CopyAheadDisprovesPrimary)
-            && !is_decided
-            && wrote
-            && copy.lineage == end.lineage
-            && copy > end
-            && !planted(Plant::PrimaryNeverBehind)
+        !is_decided && wrote && copy.lineage == end.lineage && copy > end
     }
 }

@@ -1,7 +1,6 @@
 //! The choice of the next primary, as pure functions of the collected evidence. The pre-vote, the candidacy, the voters and the
 //! status share them. `proof` has the safety rule, `order` has the preferences, and `step` combines the two.
 
-mod earlier;
 mod evidence;
 mod history;
 mod merit;

@@ -1,8 +1,7 @@
 //! The preferences, as one ordered list (E5). They decide only which member tries first, so no safety rule depends on them.
 
-use super::earlier;
 use super::evidence::{Evidence, WalCopy};
-use crate::{Change, Plant, planted};
+use crate::{Plant, planted};
 use core::cmp::Ordering;
 use pgfo_events::{DataVerdict, Lineage, MemberId, Position};
 
@@ -62,27 +61,17 @@ impl Evidence<'_> {
 
     /// Returns how many electable members rank before a member.
     pub fn rank(&self, copy: &WalCopy) -> usize {
-        let precedes = |other: &WalCopy| match self.history.applies(Change::PreferencesPrecedePosition) {
-            true => self.advantage(other, copy).is_some(),
-            false => earlier::precedes(self, other, copy),
-        };
-        self.copies.iter().filter(|other| other.is_electable && precedes(other)).count()
+        self.copies.iter().filter(|other| other.is_electable && self.advantage(other, copy).is_some()).count()
     }
 
     /// Returns the electable member that ranks first.
     pub fn favorite(&self) -> Option<MemberId> {
-        if !self.history.applies(Change::PreferencesPrecedePosition) {
-            return earlier::successor(self);
-        }
         let electable = self.copies.iter().filter(|copy| copy.is_electable);
         electable.min_by_key(|copy| self.rank(copy)).map(|copy| copy.member)
     }
 
     /// E7: returns whether a member that is fetching WAL refuses to be interrupted by a candidate.
     pub fn keeps_fetching(&self, own: &WalCopy, candidate: &WalCopy) -> bool {
-        match self.history.applies(Change::PreferencesPrecedePosition) {
-            true => self.advantage(own, candidate).is_some(),
-            false => earlier::keeps_fetching(self, own, candidate),
-        }
+        self.advantage(own, candidate).is_some()
     }
 }

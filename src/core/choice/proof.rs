@@ -1,7 +1,7 @@
 //! The safety rule (Q3): a candidate may win if its history contains every commit that may have been acknowledged.
 
 use super::evidence::Evidence;
-use crate::{Change, Plant, planted};
+use crate::{Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{MemberId, Position, SyncState};
 
@@ -66,16 +66,18 @@ impl Evidence<'_> {
     pub fn skips_timeline(&self, me: MemberId, own: Position) -> bool {
         let failed_in = self.copy(me).merit.failed_in;
         let runs_on_newer = self.placed(me).any(|(copy, at)| {
-            let could_serve = copy.is_electable && copy.merit.failed_in <= failed_in
-                || !self.history.applies(Change::OnlyAbleMemberPreventsSkip);
+            let could_serve = copy.is_electable && copy.merit.failed_in <= failed_in;
             could_serve && at.lineage > own.lineage && !self.history.is_superseded(at.lineage)
         });
-        if runs_on_newer || !self.history.applies(Change::ProvenCandidateSkipsTimeline) {
+        if runs_on_newer {
             return false;
         }
         let Some((state, newest)) = self.history.state.zip(self.history.winners.last()) else { return false };
+        if planted(Plant::SkippedTimelineBlocks) && newest.primary != state.primary {
+            return false;
+        }
         // A winner of a later term may have skipped the timeline before, and failed in its promotion.
-        let was_skipped = newest.term < state.version.term && !planted(Plant::SkippedTimelineBlocks);
+        let was_skipped = newest.term < state.version.term;
         own.lineage < newest.lineage
             && (newest.primary == state.primary || was_skipped)
             && self.attempt.can_spare_primary

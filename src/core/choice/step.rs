@@ -1,16 +1,12 @@
 //! Turns the evidence into a candidate's next step (E5, E7, Q3).
 
-use super::earlier;
 use super::evidence::{Evidence, Step, WalCopy, YIELDS_MAX};
 use super::history::Relation;
-use crate::{Change, Plant, planted};
+use crate::{Plant, planted};
 use pgfo_events::{MemberId, NoElection, Position};
 
 /// Returns the next step of the candidate `me`, whose history ends at `own`.
 pub fn choose(evidence: &Evidence<'_>, me: MemberId, own: Position) -> Step {
-    if !evidence.history.applies(Change::PreferencesPrecedePosition) {
-        return earlier::choose(evidence, me, own);
-    }
     let attempt = &evidence.attempt;
     // The position of a WAL store can change both the proof and the order of the members.
     if attempt.awaits_store && !attempt.has_waited {
@@ -38,9 +34,6 @@ pub fn choose(evidence: &Evidence<'_>, me: MemberId, own: Position) -> Step {
 
 /// Returns the next step after the only other member in the evidence has refused its vote, because it has more WAL.
 pub fn after_refusal(evidence: &Evidence<'_>, me: MemberId) -> Step {
-    if !evidence.history.applies(Change::PreferencesPrecedePosition) {
-        return earlier::after_refusal(evidence, me);
-    }
     match evidence.copy(me).position.map(|own| choose(evidence, me, own)) {
         Some(step @ (Step::Fetch { .. } | Step::Yield { .. })) => step,
         _ => yield_to_best(evidence, me, |_, _| true).unwrap_or(Step::Wait),

@@ -2,7 +2,7 @@
 
 use super::evidence::{Evidence, WalCopy};
 use super::history::History;
-use crate::{Change, Plant, planted};
+use crate::{Plant, planted};
 use pgfo_events::{Lineage, MemberId, Position, SyncRule, Unelectable};
 
 /// What a vote request says about the candidate's history.
@@ -29,10 +29,12 @@ pub struct Stake {
 impl History<'_> {
     /// Returns the newest timeline if the candidate lacks it, unless a proof shows that it has no acknowledged commit (Q13).
     pub fn missed_timeline(&self, bid: &Bid<'_>) -> Option<Lineage> {
+        if planted(Plant::TimelineIgnored) {
+            return None;
+        }
         let newest = self.winners.last()?.lineage;
-        let may_skip =
-            bid.skips_timeline && self.state.is_some() && self.applies(Change::ProvenCandidateSkipsTimeline);
-        (bid.position.lineage < newest && !may_skip && !planted(Plant::TimelineIgnored)).then_some(newest)
+        let may_skip = bid.skips_timeline && self.state.is_some();
+        (bid.position.lineage < newest && !may_skip).then_some(newest)
     }
 
     /// Returns how many bytes of its WAL a voter gives up with its vote, or `None` if it refuses.
@@ -72,12 +74,10 @@ impl History<'_> {
         Evidence::new(*self, reported.chain([own]).collect()).proves(bid.position)
     }
 
-    /// E16: no other member can be proven, and the voter's additional WAL lies past the needed member's fork. Up to core
-    /// revision 17, such a candidate sends no proof.
+    /// E16: no other member can be proven, and the voter's additional WAL lies past the needed member's fork.
     fn is_past_unannounced_fork(&self, bid: &Bid<'_>, voter: &Stake) -> bool {
         self.state.is_some_and(|state| {
-            self.applies(Change::UnannouncedWinnerKeepsProof)
-                && state.rule == SyncRule::ALONE
+            state.rule == SyncRule::ALONE
                 && state.primary != voter.member
                 && state.version.term > self.winners.last().map(|winner| winner.term).unwrap_or_default()
                 && state.floor == Some(bid.position)

@@ -3,7 +3,7 @@
 
 use super::origin::Origin;
 use super::state::Transition;
-use crate::{Change, MemberView, Plant, planted};
+use crate::{MemberView, Plant, planted};
 use pgfo_events::loss::Divergence;
 use pgfo_events::{ElectedTimeline, Lsn, Timeline, TimelineMark, Unelectable};
 
@@ -63,9 +63,7 @@ impl MemberView {
             })
         };
         let known = &self.data.state.opened_timelines;
-        let is_needed = !known.is_empty()
-            && self.applies(Change::HeartbeatDescribesData)
-            && self.settings.others().any(may_have_followed);
+        let is_needed = !known.is_empty() && self.settings.others().any(may_have_followed);
         if is_needed { known } else { &[] }
     }
 

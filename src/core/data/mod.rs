@@ -3,7 +3,6 @@
 //! `state` holds that knowledge, and changes it only by a [`Transition`]. `origin` and `trust` assess it together with the last
 //! probe and the known winners. The election, the rejoin and the status read only that assessment.
 
-mod earlier;
 mod elected_timelines;
 mod origin;
 mod own_promotions;
@@ -15,5 +14,5 @@ mod trust;
 pub use origin::{Departure, Origin};
 pub use state::{DataState, Transition};
 pub(crate) use state::{GoneBack, Rewind, Stream, Unannounced, Written};
-pub(crate) use stored::StoredData;
+pub(crate) use stored::{StoredData, StoredPositions};
 pub use trust::Trust;

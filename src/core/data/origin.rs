@@ -63,15 +63,20 @@ impl MemberView {
     /// V8: returns how far the data is known to have an announced history, while an operator may have to choose a primary. Data of a
     /// foreign history has the lowest position.
     pub fn known_end(&self) -> Option<Position> {
-        if !self.applies(Change::HeartbeatDescribesData)
-            || !self.primary_status.verdict.is_down()
-            || self.data.state.rewind.is_some()
-        {
+        if !self.primary_status.verdict.is_down() || self.data.state.rewind.is_some() {
             return None;
+        }
+        // Q3: the other members would take the end of a WAL store for a position on the newest timeline.
+        if let Some((_, end)) = self.quorum_commit.store.as_ref().and_then(|store| store.range)
+            && self.announced().is_some_and(|newest| end.lineage < newest.lineage)
+            && self.applies(Change::FormerPrimaryHeedsCopies)
+        {
+            return Some(end);
         }
         match self.origin() {
             Origin::Announced(_) => self.rough_position().filter(|end| self.is_whole_at(*end)),
             Origin::OwnPromotions { .. } => self.verified_fork().map(|(_, fork)| fork),
+            Origin::Diverged(Departure { difference: None, is_other_data: false, .. }) => self.short_fork(),
             other => other.is_foreign().then_some(Position { lineage: Lineage::UNKNOWN, lsn: Lsn(0) }),
         }
     }
@@ -83,11 +88,11 @@ impl MemberView {
 
     /// Folds the step in which a rejoin begins to copy the primary's data.
     pub(crate) fn see_copy_begin(&mut self) {
+        if planted(Plant::RewoundDataKeepsTimeline) {
+            return;
+        }
         let Some((own, newest)) = self.lineage().zip(self.announced()) else { return };
-        if self.applies(Change::RewoundDataLeavesItsTimeline)
-            && self.line_under(newest.lineage, own.timeline) != Some(own)
-            && !planted(Plant::RewoundDataKeepsTimeline)
-        {
+        if self.line_under(newest.lineage, own.timeline) != Some(own) {
             self.data.state.apply(Transition::Rewound);
         }
     }
@@ -117,18 +122,14 @@ impl MemberView {
         self.data.state.foreign_history.as_deref()
     }
 
-    pub(super) const fn promotion_ordered(&self) -> Option<Term> {
+    /// Returns the term of a promotion that may have taken effect. A new process must not perform that order as a new one.
+    pub const fn promotion_ordered(&self) -> Option<Term> {
         self.data.state.promotion_ordered
     }
 
     /// Returns whether the last promotion that may have taken effect is that of this term.
     pub fn may_have_promoted_in(&self, term: Term) -> bool {
         self.promotion_ordered() == Some(term)
-    }
-
-    /// Returns the order that a new process may find in progress, and that it must therefore not perform as a new one.
-    pub const fn inherited_promotion(&self) -> Option<Term> {
-        self.promotion_ordered()
     }
 
     /// O2: returns the highest timeline ID that data on `confirmed` may have reached without any announcement.
@@ -140,8 +141,10 @@ impl MemberView {
     /// Returns whether the data has diverged from the announced history, or is on a timeline that no winner announced (E3,
     /// E13).
     pub fn diverged(&self) -> bool {
+        if planted(Plant::DivergedFollows) {
+            return false;
+        }
         matches!(self.origin(), Origin::OwnPromotions { .. } | Origin::Diverged(_))
-            && !planted(Plant::DivergedFollows)
     }
 
     /// Returns whether the data is known to have diverged from the announced history, whatever its timeline number.
@@ -158,7 +161,7 @@ impl MemberView {
 
     /// A timeline that the promotion opened also proves that it was announced. That winner may have been dropped from the
     /// history since (E9).
-    pub(super) fn has_announced(&self, term: Term) -> bool {
+    pub(crate) fn has_announced(&self, term: Term) -> bool {
         self.lineage().is_some_and(|line| line.opened == term)
             || self.winners.history.iter().any(|a| a.term == term && a.primary == self.me())
     }
@@ -172,22 +175,24 @@ impl MemberView {
 
     /// R3: returns whether only a rejoin can establish that the data is on the announced history again.
     pub fn needs_rejoin(&self) -> bool {
+        if planted(Plant::RejoinForgotten) {
+            return false;
+        }
         // The ancestors of the newest timeline have lower numbers.
         let beside = |(mine, newest): (Lineage, &Announcement)| {
             mine != newest.lineage && mine.timeline >= newest.lineage.timeline
         };
         // An abandoned history may have used the newest timeline's number too.
         let seen = self.answer().and_then(|answer| answer.timeline);
-        let is_ambiguous = self.applies(Change::AmbiguousTimelineNeedsRejoin)
-            && self.on_unknown_timeline()
-            && seen == self.announced().map(|newest| newest.lineage.timeline);
+        let is_ambiguous =
+            self.on_unknown_timeline() && seen == self.announced().map(|newest| newest.lineage.timeline);
         let left = self.left_history()
             || is_ambiguous
             || self.has_other_data()
             || self.data.state.lineage.zip(self.announced()).is_some_and(beside);
         // Afterwards, only streaming directly from the winner identifies the timeline history.
         let direct = self.sender().is_none_or(|sender| self.primary() == Some(sender));
-        left && direct && self.leadership.tenure.is_none() && !planted(Plant::RejoinForgotten)
+        left && direct && self.leadership.tenure.is_none()
     }
 
     /// Returns whether the standby still waits for WAL that the primary has removed. Its data is old, but has not diverged.

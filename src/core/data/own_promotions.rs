@@ -6,12 +6,15 @@ use crate::choice::{Evidence, WalCopy};
 use crate::{Change, MemberView, Plant, planted};
 use pgfo_events::loss::Divergence;
 use pgfo_events::prelude::*;
-use pgfo_events::{Decision, Event, HistoryFork, Lineage, Lsn, Position, Term, Timeline};
+use pgfo_events::{Decision, ElectedTimeline, Event, HistoryFork, Lineage, Lsn, Position, Term, Timeline};
 
 impl MemberView {
     /// E16: returns the lineage of the local data if it shows that the last promotion never happened. The fence at the end of the
     /// tenure has voided the order, and the restarted standby has replayed all of its WAL without reaching a new timeline.
     pub fn lineage_after_undone_promotion(&self) -> Option<Lineage> {
+        if planted(Plant::InterruptedPromotionDiverges) {
+            return None;
+        }
         let Origin::OwnPromotions { base: lineage } = self.origin() else { return None };
         let term = self.promotion_ordered()?;
         let answer = self.answer().filter(|a| a.in_recovery && a.waits_for_wal && !a.receiver)?;
@@ -25,35 +28,34 @@ impl MemberView {
             && lineage.opened < term
             && self.system_id() == Some(answer.system_id)
             && !self.is_unidentified();
-        let applies = self.applies(Change::UndonePromotionStaysElectable)
-            && !planted(Plant::InterruptedPromotionDiverges);
-        (applies && is_void && is_unchanged && !self.promotion_failed_lately()).then_some(lineage)
+        (is_void && is_unchanged && !self.promotion_failed_lately()).then_some(lineage)
     }
 
     /// E16: a role that failed on the outcome of a promotion still takes the data for diverged, although the Promoter does not.
     /// Such a role confirms the lineage itself, by the same evidence.
     pub(crate) fn confirm_undone_promotion(&self) -> Option<Event> {
-        let unchanged = self
-            .lineage_after_undone_promotion()
-            .filter(|_| self.applies(Change::FailedRoleConfirmsUndonePromotion))?;
+        let unchanged = self.lineage_after_undone_promotion()?;
         Some(Event::Decided(Decision::LineageConfirmed(unchanged)))
     }
 
-    /// O5: returns whether all of the diverged WAL is on the timeline of a promotion that this member ordered after the last takeover.
+    /// O5: returns whether all of the diverged WAL is on the timelines of promotions that this member ordered after the last takeover.
     pub(crate) fn follows_takeover(&self, found: &Divergence) -> bool {
         let Some(own) = self.data.state.unannounced else { return false };
-        self.applies(Change::PromotionAfterTakeoverIsNotLeftBehind)
-            && own.first > self.takeover_term()
+        // An earlier timeline may be one of the other location, which the winner has taken from the archive (E20). That is ruled
+        // out if this member has opened the timeline that begins at the fork too.
+        let begins_at_fork = |opened: &ElectedTimeline| {
+            opened.mark.begin == found.fork && self.may_have_opened(opened.mark.timeline, found.fork)
+        };
+        let is_all_own = found.fork >= found.timeline_begin
+            || self.applies(Change::RepeatedPromotionsFollowTakeover)
+                && self.data.state.opened_timelines.iter().any(begins_at_fork);
+        own.first > self.takeover_term()
             && self.may_have_opened(found.timeline, found.timeline_begin)
-            // An earlier timeline may be one of the other location, which the winner has taken from the archive (E20).
-            && found.fork >= found.timeline_begin
+            && is_all_own
     }
 
     /// Folds an order to promote. With quorum commit, the winner's state is in force by then (Q2).
     pub(crate) fn see_promotion_order(&mut self, term: Term) {
-        if !self.applies(Change::OwnPromotionsAreTracked) {
-            return self.data.state.apply(Transition::LastOrderReplaced { term });
-        }
         let claimed = self.claimed_in(term);
         let is_first = self.data.state.unannounced.is_none();
         self.data.state.apply(Transition::PromotionOrdered {
@@ -91,7 +93,7 @@ impl MemberView {
     /// Returns whether an instance without a lease is that of a winner, and shows no sign of a promotion or a start by hand.
     pub(crate) fn is_interrupted_winner(&self) -> bool {
         if !self.is_writable() {
-            return self.applies(Change::OwnPromotionsAreTracked) && self.leadership.tenure.is_some();
+            return self.leadership.tenure.is_some();
         }
         let is_ordered =
             self.data.state.unannounced.is_some_and(|own| own.postmaster == self.local.last_started);
@@ -103,10 +105,12 @@ impl MemberView {
     /// or its promotion may still take effect.
     pub(crate) fn may_write_unseen(&self) -> bool {
         let is_unknown = self.answer().is_none() && self.local.runs != Some(false) && !self.local.sealed;
+        if planted(Plant::SupersededPromotionRuns) {
+            return is_unknown;
+        }
         let is_promoting =
             self.data.state.unannounced.is_some() && self.promotion_ordered() == self.leadership.tenure;
-        self.applies(Change::SupersededTenureEndsInFence)
-            && (is_unknown || is_promoting && !planted(Plant::SupersededPromotionRuns))
+        is_unknown || is_promoting
     }
 
     /// L8: returns whether the writable instance is the one that ran under the lease, which its guard has sealed and not yet stopped.
@@ -132,9 +136,6 @@ impl MemberView {
 
     /// Returns where the data left the announced history, if a promotion before the one of `term` may have taken effect.
     pub(crate) fn fork_before(&self, term: Term) -> Option<Position> {
-        if !self.applies(Change::OwnPromotionsAreTracked) {
-            return self.unannounced_proof().filter(|(proven_in, _)| *proven_in < term).map(|(_, at)| at);
-        }
         let own = self.data.state.unannounced.filter(|own| own.first < term)?;
         match own.read {
             Some(read) => Some(read.left),
@@ -145,8 +146,8 @@ impl MemberView {
     /// Returns the position with which this member may run for election although its data is on an unannounced timeline. No
     /// member can have followed it there, and it can fetch no WAL.
     pub fn unannounced_promotion(&self) -> Option<Position> {
-        if !self.applies(Change::OwnPromotionsAreTracked) {
-            return self.promotion_by_last_proof();
+        if planted(Plant::InterruptedPromotionDiverges) {
+            return None;
         }
         let (first, fork) = self.verified_fork()?;
         let is_newest = |term: Term| term > self.announced_term();
@@ -162,7 +163,7 @@ impl MemberView {
                     && self.standby_far_ahead(fork.lsn).is_none()
             }
         };
-        (can_win && !planted(Plant::InterruptedPromotionDiverges)).then_some(fork)
+        can_win.then_some(fork)
     }
 
     /// Q3: the fork bounds this member's commits in its own candidacy, which keeps all WAL after the fork too.
@@ -172,17 +173,34 @@ impl MemberView {
 
     /// Returns the term of the first unannounced promotion and its fork, if the running standby has replayed a history that
     /// contains the position with which that term was won. A restore opens a timeline too, but at an earlier position.
-    pub(super) fn verified_fork(&self) -> Option<(Term, Position)> {
+    pub(crate) fn verified_fork(&self) -> Option<(Term, Position)> {
         let own = self.data.state.unannounced?;
-        let (mut read, claimed, answer) = (own.read?, own.claimed?, self.answer()?);
+        let (mut read, claimed) = own.read.zip(own.claimed)?;
         if planted(Plant::HistoryFileIgnored) {
             read.left.lsn = claimed;
         }
+        let fork = self.replayed_fork(read)?;
+        let is_own = matches!(self.origin(), Origin::OwnPromotions { .. }) && fork.lsn >= claimed;
+        is_own.then_some((own.first, fork))
+    }
+
+    /// V8: returns where the running standby has left the announced history, if the log shows that its own promotion forked there, too
+    /// early to be announced.
+    pub(super) fn short_fork(&self) -> Option<Position> {
+        if !self.applies(Change::ShortForkIsReported) {
+            return None;
+        }
+        let own = self.data.state.unannounced.filter(|own| own.is_short)?;
+        self.replayed_fork(own.read?)
+    }
+
+    /// Returns the fork, if it was read from the running standby, which has replayed all of its WAL.
+    fn replayed_fork(&self, read: HistoryFork) -> Option<Position> {
+        let answer = self.answer()?;
         let is_current =
             (answer.postmaster_started, answer.timeline) == (read.postmaster_started, Some(read.timeline));
         let is_replayed = answer.in_recovery && answer.waits_for_wal && answer.replayed? >= read.left.lsn;
-        let is_own = matches!(self.origin(), Origin::OwnPromotions { .. }) && read.left.lsn >= claimed;
-        (is_current && is_replayed && is_own).then_some((own.first, read.left))
+        (is_current && is_replayed).then_some(read.left)
     }
 
     /// R4: returns whether this member's unannounced promotions explain a timeline that begins at this position.

@@ -1,8 +1,8 @@
 //! R4: tracks the WAL that the data has received from winners since its timeline was last confirmed.
 
 use super::state::Transition;
+use crate::MemberView;
 use crate::instances::postgres_of;
-use crate::{Change, MemberView};
 use pgfo_events::loss::DiscardVerdict;
 use pgfo_events::{
     Answer, Decision, Event, FollowOutcome, Lineage, Observation, ProbeReport, SalvageReport, Timeline,
@@ -11,9 +11,7 @@ use pgfo_events::{
 impl MemberView {
     /// Returns whether the data was confirmed on a winner's timeline, or may have got there without writing any WAL itself.
     pub(crate) fn may_be_on(&self, line: Lineage) -> bool {
-        let is_followed = self.applies(Change::ReceivedWalIsElected)
-            && !self.left_history()
-            && self.lineage_on(Some(line.timeline)) == Some(line);
+        let is_followed = !self.left_history() && self.lineage_on(Some(line.timeline)) == Some(line);
         self.lineage() == Some(line)
             || is_followed
             || self.was_streaming(self.local.last_started)

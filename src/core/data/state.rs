@@ -50,6 +50,9 @@ pub(crate) struct Unannounced {
     pub(super) claimed: Option<Lsn>,
     /// What the history file said when it was last read.
     pub(super) read: Option<HistoryFork>,
+    /// Whether one of them has reported a fork before its winning position (E18).
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(super) is_short: bool,
 }
 
 /// An automatic rewind after which the data was not yet seen on an announced timeline (R4).
@@ -96,6 +99,8 @@ pub enum Transition {
     Announced(Lineage),
     /// The data has left the announced history in a way that no election explains.
     Strayed,
+    /// A promotion has forked before the position with which its term was won.
+    ForkedShort,
     /// A comparison with the primary found another history.
     FoundForeign { why: String },
     /// A rewind or a base backup has replaced the data. Its history is learned again, as with a new log.
@@ -114,8 +119,10 @@ pub enum Transition {
     Proven { term: Term, at: Position },
     /// PostgreSQL may open a timeline from now on.
     PromotionOrdered { term: Term, claimed: Option<Lsn>, postmaster: i64 },
-    /// The same up to core revision 17, which remembers only the last order.
+    /// The same in a log of release 0.4.0 or earlier, which remembers only the last order.
     LastOrderReplaced { term: Term },
+    /// Such a log does not show what the data has written, streamed or copied in a rewind.
+    Untracked,
     /// The history file shows where the data left its confirmed timeline.
     ForkRead(HistoryFork),
     /// The WAL shows which timeline the data is on.
@@ -155,6 +162,10 @@ impl DataState {
                 self.rewound = false;
             }
             Transition::Strayed => self.strayed = true,
+            Transition::ForkedShort => {
+                self.strayed = true;
+                self.unannounced = self.unannounced.map(|own| Unannounced { is_short: true, ..own });
+            }
             Transition::FoundForeign { why } => self.foreign_history = Some(why),
             Transition::Replaced => {
                 (self.lineage, self.strayed, self.promotion_ordered) = (None, false, None);
@@ -175,6 +186,7 @@ impl DataState {
                 self.order_promotion(term, claimed, postmaster)
             }
             Transition::LastOrderReplaced { term } => self.promotion_ordered = Some(term),
+            Transition::Untracked => (self.written, self.stream, self.rewind) = (None, None, None),
             Transition::ForkRead(fork) => {
                 if let Some(own) = &mut self.unannounced
                     && self.lineage == Some(fork.left.lineage)
@@ -230,8 +242,14 @@ impl DataState {
                 (own.count, own.postmaster) = (own.count.saturating_add(u32::from(is_new)), postmaster)
             }
             None => {
-                self.unannounced =
-                    Some(Unannounced { first: term, count: 1, postmaster, claimed, read: None })
+                self.unannounced = Some(Unannounced {
+                    first: term,
+                    count: 1,
+                    postmaster,
+                    claimed,
+                    read: None,
+                    is_short: false,
+                })
             }
         }
     }

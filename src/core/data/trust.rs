@@ -1,7 +1,7 @@
 //! Q5: assesses whether the local data still has the WAL that it has confirmed.
 
 use super::state::Transition;
-use crate::{BootNanos, Change, MemberView, Plant, planted};
+use crate::{BootNanos, MemberView, Plant, planted};
 use pgfo_events::{Announcement, Answer, Lsn, MemberId, Position, SyncReport, SyncRule, Term, Unelectable};
 
 /// PostgreSQL flushes each segment before it begins the next one, so at most one segment of the default size counts as unflushed.
@@ -49,7 +49,6 @@ impl MemberView {
     /// Folds the flush position of the local instance, which accepts writes.
     pub(crate) fn see_flushed(&mut self, report: &SyncReport) {
         if let Some(lineage) = self.lineage()
-            && self.applies(Change::TornEndIsNoDamage)
             && self.leadership.tenure == Some(self.announced_term())
         {
             let at = Position { lineage, lsn: report.wal_end };
@@ -60,7 +59,7 @@ impl MemberView {
     /// Folds this member's announcement. A promotion flushes the WAL before its fork.
     pub(crate) fn see_own_announcement(&mut self, winner: &Announcement) {
         self.data.state.apply(Transition::Announced(winner.lineage));
-        if self.applies(Change::TornEndIsNoDamage) && winner.lineage.opened == winner.term {
+        if winner.lineage.opened == winner.term {
             let lsn = winner.fork().map_or(Lsn(0), |(_, at)| at);
             let at = Position { lineage: winner.lineage, lsn };
             self.data.state.apply(Transition::Flushed { at, is_replicated: false });
@@ -92,9 +91,14 @@ impl MemberView {
         })
     }
 
+    /// Q3: returns the last term in which this member was proven, and its position then.
+    pub(crate) const fn last_proof(&self) -> Option<(Term, Position)> {
+        self.data.state.proven
+    }
+
     /// Q3: returns the position with which this member was proven in a term.
     pub(crate) fn proven_in(&self, term: Term) -> Option<Position> {
-        let (proven, at) = self.data.state.proven?;
+        let (proven, at) = self.last_proof()?;
         (proven == term).then_some(at)
     }
 
@@ -102,14 +106,13 @@ impl MemberView {
     pub fn has_all_commits_as_primary(&self) -> bool {
         let known = self.data.state.high_water.map(|position| position.lsn);
         // E16: on another timeline, the same position may be that of other WAL.
-        let is_own = !self.applies(Change::OwnPromotionsAreTracked)
-            || !self.diverged()
-            || self.verified_fork().is_some_and(|(_, fork)| self.is_bound(fork));
+        let is_own = !self.diverged() || self.verified_fork().is_some_and(|(_, fork)| self.is_bound(fork));
         let is_intact =
             is_own && self.trust() == Trust::Intact && self.answer().and_then(Answer::lsn) >= known;
-        let is_behind = self.applies(Change::CopyAheadDisprovesPrimary)
-            && self.members_ahead().next().is_some()
-            && !planted(Plant::PrimaryNeverBehind);
-        is_intact && !is_behind && self.sync_state().is_some_and(|state| state.primary == self.me())
+        let is_primary = self.sync_state().is_some_and(|state| state.primary == self.me());
+        if planted(Plant::PrimaryNeverBehind) {
+            return is_intact && is_primary;
+        }
+        is_intact && is_primary && self.members_ahead().next().is_none()
     }
 }

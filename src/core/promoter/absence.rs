@@ -3,9 +3,9 @@
 
 use super::lease::counted;
 use super::{Promoter, decided};
-use crate::{Change, Nanos, Plant, planted};
+use crate::{Nanos, Plant, planted};
 use pgfo_events::prelude::*;
-use pgfo_events::{Capability, Decision, Event, MemberId, Message, Observation, Record};
+use pgfo_events::{Decision, Event, MemberId, Message, Observation, Record};
 use pgfo_replay::WallNanos;
 
 /// A host that shuts down does not wait, so a voter stops after this time in any case. A pause takes less.
@@ -16,20 +16,20 @@ const PAUSE_NANOS: i64 = 24 * 3_600 * 1_000_000_000;
 impl Promoter {
     /// Returns the next step of a daemon that is to stop, and has no primary to protect. `None` means that it waits.
     pub(super) fn stop_as_voter(&self) -> Option<Decision> {
+        if planted(Plant::VoterStopsUnannounced) {
+            return Some(Decision::StopAllowed);
+        }
         let (view, me) = (&self.view, self.view.me());
         let relies = |primary: MemberId| {
-            let heard = view
-                .heartbeat(primary)
-                .filter(|_| view.responds(primary) && !view.lacks(primary, Capability::StopNotices));
-            heard.is_some_and(|it| {
-                (it.lease_left.is_some() || it.paused.is_some()) && !it.extensions.may_stop.contains(&me)
-            })
+            view.responds(primary)
+                && view.heartbeat(primary).is_some_and(|it| {
+                    (it.lease_left.is_some() || it.paused.is_some()) && !it.extensions.may_stop.contains(&me)
+                })
         };
-        let applies = view.applies(Change::VoterAnnouncesStop)
-            && view.votes(me)
-            && !planted(Plant::VoterStopsUnannounced);
+        if !view.votes(me) || !view.primary().is_some_and(relies) {
+            return Some(Decision::StopAllowed);
+        }
         match view.stop_awaited_since() {
-            _ if !applies || !view.primary().is_some_and(relies) => Some(Decision::StopAllowed),
             None => Some(Decision::StopAnnounced),
             Some(since) => (self.now().nanos_since(since) >= APPROVAL_MAX.0).then_some(Decision::StopAllowed),
         }
@@ -45,7 +45,7 @@ impl Promoter {
                     | Observation::PeerDisconnected { .. }
             ) | Event::Decided(Decision::PauseBegun(_))
         );
-        if !is_due && !is_news || !view.applies(Change::VoterAnnouncesStop) {
+        if !is_due && !is_news {
             return;
         }
         if view.stop_awaited_since().is_some() {

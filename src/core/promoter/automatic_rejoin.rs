@@ -3,7 +3,7 @@
 
 use super::rejoin_turns::RejoinTurns;
 use crate::instances::{divergence_of, is_primary};
-use crate::{BootNanos, Change, MemberView, Nanos, Plant, planted};
+use crate::{BootNanos, MemberView, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::rejoin::{RunId, STUCK_AFTER};
 use pgfo_events::{Decision, Event, Message, Observation, ProbeReport, RejoinCheck, RejoinSettings, Term};
@@ -14,7 +14,7 @@ const SETTLES: Nanos = Nanos::from_millis(2_000);
 /// Each diverged member that precedes this one gets this much time to report that its rejoin has started (R2).
 const HEAD_START: Nanos = Nanos::from_millis(4_000);
 const CHECK_INTERVAL: Nanos = Nanos::from_millis(4_000);
-/// The delay after a failed count, and after a failed rejoin up to core revision 17.
+/// The delay after a failed count.
 const COUNT_BACKOFF: Nanos = Nanos::from_millis(60_000);
 /// The delay after a failed rejoin. Each further failure doubles it, up to `BACKOFF_MAX`.
 const BACKOFF_MIN: Nanos = Nanos::from_millis(5_000);
@@ -67,7 +67,7 @@ struct Counted {
 /// The state of automatic rejoins in this process.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct AutomaticRejoin {
-    /// False in shadow mode, and in logs of earlier revisions.
+    /// False in shadow mode.
     configured: bool,
     settings: Option<RejoinSettings>,
     /// Whether the settings have changed since the last rejoin was ordered. Its failure then causes no backoff.
@@ -92,9 +92,7 @@ impl AutomaticRejoin {
                     (self.settings, self.failed, self.reconfigured) = (standby.rejoin, None, true);
                 }
             }
-            Observation::RejoinReported(report)
-                if self.configured || view.applies(Change::RejoiningStandbyIsNotFrozen) =>
-            {
+            Observation::RejoinReported(report) => {
                 self.turns.note(view.me(), report, view.now);
                 self.pending_at = self.pending_at.map(|_| view.now);
             }
@@ -122,9 +120,7 @@ impl AutomaticRejoin {
             }
             Observation::AutomaticRejoinCompleted { term, succeeded } => {
                 let before = self.failed.filter(|failed| failed.term == *term);
-                let first =
-                    if view.applies(Change::RejoinIsRepeatedSooner) { BACKOFF_MIN } else { COUNT_BACKOFF };
-                let backoff = before.map_or(first, |f| Nanos(2 * f.backoff.0)).min(BACKOFF_MAX);
+                let backoff = before.map_or(BACKOFF_MIN, |f| Nanos(2 * f.backoff.0)).min(BACKOFF_MAX);
                 let failed = Failed { term: *term, backoff, retry_at: view.after(backoff) };
                 self.failed = (!succeeded && !self.reconfigured).then_some(failed);
                 self.is_unfinished &= !succeeded;
@@ -149,7 +145,7 @@ impl AutomaticRejoin {
         }
         if matches!(decision, Decision::AutomaticRejoinOrdered { .. }) {
             self.reconfigured = false;
-            self.is_unfinished = view.applies(Change::StoppedRejoinIsRepeated);
+            self.is_unfinished = true;
         }
     }
 

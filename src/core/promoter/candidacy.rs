@@ -79,13 +79,8 @@ impl Promoter {
     fn run_from_fork(&self, term: Term, fork: Position, evidence: &mut Evidence<'_>, out: &mut Vec<Event>) {
         let view = &self.view;
         // Q13: its promotion has skipped any newer timeline already, and its attempts would keep the members there from winning.
-        let has_skipped = view.applies(Change::UnannouncedWinnerSkipsTimeline)
-            && view.announced().is_some_and(|newest| fork.lineage < newest.lineage);
+        let has_skipped = view.announced().is_some_and(|newest| fork.lineage < newest.lineage);
         let skips_timeline = has_skipped || evidence.skips_timeline(view.me(), fork);
-        if !view.applies(Change::OwnPromotionsAreTracked) {
-            let extensions = VoteExtensions { skips_timeline, ..VoteExtensions::default() };
-            return self.request_votes_with(term, CandidacyKind::Failover, Some(fork), None, extensions, out);
-        }
         evidence.restrict_to_fork(view.me(), fork, view.bound_at(fork));
         let step = match choice::choose(evidence, view.me(), fork) {
             Step::RequestVotes { .. } => Step::RequestVotes { skips_timeline },
@@ -98,9 +93,16 @@ impl Promoter {
     fn step_to_passive_primary(&self, evidence: &Evidence<'_>) -> Option<Step> {
         let (primary, end) = self.view.wal_of_passive_primary()?;
         let (own, theirs) = (evidence.copy(self.view.me()).position?, evidence.copy(primary));
+        // A member with a new log reports no position. Its heartbeat shows whether its standby is on the candidate's timeline.
+        let is_heard = self.view.applies(Change::PassivePrimaryWithNewLogIsSource)
+            && self
+                .view
+                .heartbeat(primary)
+                .is_some_and(|heard| heard.electable == Err(Unelectable::NotRegistered))
+            && self.view.heard_position(primary, own.lineage).is_some();
         match theirs.position.map(|it| it.lsn).or(end) {
             Some(until) if until <= own.lsn => None,
-            Some(until) if theirs.is_source => Some(Step::Fetch { from: primary, until }),
+            Some(until) if theirs.is_source || is_heard => Some(Step::Fetch { from: primary, until }),
             _ => Some(Step::GiveUp(NoElection::MayLackCommits { needed: vec![primary] })),
         }
     }
@@ -119,8 +121,7 @@ impl Promoter {
                 let position = evidence.copy(self.view.me()).position;
                 let mut extensions = VoteExtensions { skips_timeline, ..VoteExtensions::default() };
                 if let Some((state, own)) = self.view.binding_sync_state().zip(position) {
-                    extensions.proof =
-                        (self.view.applies(Change::VoterRepeatsProof)).then(|| evidence.bounds());
+                    extensions.proof = Some(evidence.bounds());
                     let proof =
                         SyncProof { term, state: Arc::clone(state), own, positions: evidence.bounds() };
                     out.push(decided(Decision::QuorumCommit(SyncDecision::Proven(Arc::new(proof)))));
@@ -153,9 +154,7 @@ impl Promoter {
         let Some(system_id) = self.view.answer().map(|a| a.system_id) else {
             return self.abandon(Some(term), NoElection::NotElectable(Unelectable::PostgresDown), out);
         };
-        let is_proven = self.view.applies(Change::ProvenCandidateAcceptsLoss)
-            && self.view.binding_sync_state().is_some()
-            && kind == CandidacyKind::Failover;
+        let is_proven = self.view.binding_sync_state().is_some() && kind == CandidacyKind::Failover;
         let cannot_fetch = self.view.unannounced_timeline().is_some() && kind == CandidacyKind::Failover;
         let tries = &self.candidate.tries;
         let ask = VoteAsk {
@@ -186,7 +185,7 @@ impl Promoter {
             return;
         }
         // I1: the instance became unidentified after the votes were requested.
-        if self.view.applies(Change::UnidentifiedCandidateCannotWin) && self.view.is_unidentified() {
+        if self.view.is_unidentified() {
             return;
         }
         let voters: Vec<MemberId> = granted.iter().copied().filter(|m| self.view.votes(*m)).collect();

@@ -16,7 +16,7 @@ use super::heard;
 use super::lease::counts_until;
 use super::promotion::naming_forbidden;
 use crate::choice::YIELDS_MAX;
-use crate::{BootNanos, Change, MemberView, Nanos};
+use crate::{BootNanos, MemberView, Nanos};
 use alloc::collections::BTreeMap;
 use pgfo_events::prelude::*;
 use pgfo_events::{
@@ -213,7 +213,7 @@ impl Candidate {
             {
                 *ends_at = view.after(view.settings.promote_timeout);
             }
-            Phase::CatchingUp { ends_at, reached, may_lose } if reached.is_some() && positions > *reached => {
+            Phase::CatchingUp { ends_at, reached, may_lose } if positions > *reached => {
                 let stall_max = if *may_lose { view.settings.follow_timeout } else { FETCH_STALL_MAX };
                 (*ends_at, *reached) = (view.after(stall_max), positions);
             }
@@ -271,9 +271,7 @@ impl Candidate {
             {
                 refused.insert(from, *why);
             }
-            (Message::CandidacyYielded { term, .. }, _)
-                if *term > view.announced_term() || !view.applies(Change::YieldEndsWithElection) =>
-            {
+            (Message::CandidacyYielded { term, .. }, _) if *term > view.announced_term() => {
                 self.tries.preferred = true;
                 self.retry_at = now;
             }
@@ -309,9 +307,7 @@ impl Candidate {
                 .get(&member)
                 .is_some_and(|(_, it)| (it.about, it.verdict) == (view.announced_term(), Verdict::Suspect))
         };
-        view.applies(Change::PreVoteIsRepeatedSooner)
-            && view.successor().is_none()
-            && view.is_quorum(|m| holders.contains(&m) || suspects(m))
+        view.successor().is_none() && view.is_quorum(|m| holders.contains(&m) || suspects(m))
     }
 
     // ---- decisions -----------------------------------------------
@@ -323,9 +319,8 @@ impl Candidate {
             Decision::VoteRequested(ask) => {
                 self.asked_in = Some(ask.ask.term);
                 self.asked_roster = ask.roster.clone().map(Box::new);
-                self.voted_postmaster = (view.applies(Change::VotesApplyToOnePostmaster)
-                    && view.binding_sync_state().is_some())
-                .then_some(view.local.last_started);
+                self.voted_postmaster =
+                    view.binding_sync_state().is_some().then_some(view.local.last_started);
             }
             Decision::CandidacyClosed { .. } | Decision::ElectionWon { .. } => self.asked_in = None,
             _ => {}
@@ -373,10 +368,7 @@ impl Candidate {
                 // G4: the other members let a successor run first, but only for a while. The successor may have sent its
                 // pre-vote before they knew that it can run.
                 let soon = term.is_none() && view.successor() == Some(me);
-                let mut delay = view.settings.rank_delay;
-                if view.applies(Change::SuccessorRetriesInTime) {
-                    delay = delay.min(Nanos(view.settings.retry_interval.0 / 2));
-                }
+                let delay = view.settings.rank_delay.min(Nanos(view.settings.retry_interval.0 / 2));
                 let at = if soon { view.after(delay) } else { Self::next_retry(view) };
                 self.idle_until(at);
                 self.tries.preferred = false;
@@ -437,18 +429,16 @@ impl Candidate {
                 let is_kept = |answers: &BTreeMap<MemberId, FreezeAnswer>| {
                     let can_win =
                         matches!(answers.get(from), Some(FreezeAnswer::Frozen { electable: Ok(()), .. }));
-                    view.applies(Change::StalledFetchEndsWithQuorumCommit)
-                        && view.binding_sync_state().is_some()
-                        || view.applies(Change::StalledFetchEndsIfSourceCanWin) && can_win
+                    view.binding_sync_state().is_some() || can_win
                 };
                 let is_safe = matches!(&self.phase, Phase::Freezing { answers, .. } if is_kept(answers))
                     && !self.tries.accepts_data_loss;
                 let positions = view.answer().map(|answer| (answer.received, answer.replayed));
-                let (reached, timeout) = (positions.filter(|_| is_safe), view.settings.follow_timeout);
-                let ends_at = view.after(reached.map_or(timeout, |_| timeout.min(FETCH_STALL_MAX)));
-                let may_lose = reached.is_none() && view.applies(Change::EveryFetchLastsWhileItProgresses);
-                let reached = if may_lose { Some(positions.unwrap_or_default()) } else { reached };
-                self.phase = Phase::CatchingUp { ends_at, reached, may_lose };
+                let may_lose = !is_safe || positions.is_none();
+                let timeout = view.settings.follow_timeout;
+                let ends_at = view.after(if may_lose { timeout } else { timeout.min(FETCH_STALL_MAX) });
+                self.phase =
+                    Phase::CatchingUp { ends_at, reached: Some(positions.unwrap_or_default()), may_lose };
             }
             Decision::ElectionWon { term, kind, .. } => {
                 let ends_at = view.after(view.settings.promote_timeout);

@@ -2,7 +2,7 @@
 
 use super::candidate::Phase;
 use super::{Promoter, decided, guard_said};
-use crate::{BootNanos, Change, Plant, Vote, planted};
+use crate::{BootNanos, Plant, Vote, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     CandidacyKind, Deadline, Decision, Event, GuardReport, MemberId, Message, NoElection, Observation,
@@ -23,7 +23,9 @@ impl Promoter {
                 self.run_in_higher_term(out);
             }
             Observation::DeadlinePassed(Deadline::ElectionDue) => self.open(out),
-            Observation::DeadlinePassed(Deadline::PreVoteEnds) => self.plan_when_answered(out),
+            Observation::DeadlinePassed(Deadline::PreVoteEnds) if !self.is_pre_vote_timer_early() => {
+                self.plan_when_answered(out)
+            }
             Observation::DeadlinePassed(Deadline::CandidacyDue) => self.run_for_election(out),
             Observation::DeadlinePassed(Deadline::FreezeEnds) if self.has_waited_for_freezes() => {
                 self.ask_for_votes(out);
@@ -166,10 +168,9 @@ impl Promoter {
 
     pub(super) fn next_term(&self) -> Term {
         let seen = self.view.term_heard().max(self.candidate.term_asked()).max(self.view.voting.released);
-        let mut highest = seen.max(self.candidate.opened.unwrap_or_default());
-        if self.view.applies(Change::TermExceedsSyncState) {
-            highest = highest.max(self.view.quorum_commit.version().term);
-        }
+        // Q2: the synchronous state can outlast every record of its election.
+        let highest =
+            seen.max(self.candidate.opened.unwrap_or_default()).max(self.view.quorum_commit.version().term);
         Term(highest.0.saturating_add(1))
     }
 

@@ -4,7 +4,7 @@ use super::Promoter;
 use super::candidate::FreezeAnswer;
 use crate::choice::{Attempt, Evidence, History, WalCopy};
 use crate::instances::has_diverged;
-use crate::{Change, Plant, planted};
+use crate::{Plant, planted};
 use alloc::collections::BTreeMap;
 use pgfo_events::prelude::*;
 use pgfo_events::{MemberId, Position, SyncObstacle, SyncState, Term, Unelectable};
@@ -44,9 +44,7 @@ impl Promoter {
             ..view.contender(voter, Some(at))
         };
         // A freeze that is being repeated has no position yet.
-        let own = view
-            .frozen_position(term)
-            .or(view.rough_position().filter(|_| view.applies(Change::RefusalUsesProbedPosition)));
+        let own = view.frozen_position(term).or(view.rough_position());
         let copies = vec![view.contender(view.me(), own), theirs];
         Evidence { history: History { state: None, ..view.history() }, copies, attempt: self.attempt() }
     }
@@ -58,7 +56,7 @@ impl Promoter {
             is_successor: self.is_successor(),
             was_yielded_to: tries.preferred || self.view.keeps_role(),
             yields: tries.yields,
-            has_fetch_failed: tries.accepts_loss,
+
             has_waited: self.has_waited_for_freezes(),
             ..Attempt::default()
         }
@@ -100,9 +98,10 @@ impl Promoter {
         answers: &Answers,
     ) -> Attempt {
         let view = &self.view;
-        let compares_all =
-            view.applies(Change::CandidateAwaitsWalStores) && !planted(Plant::PrimaryNeverBehind);
-        let silent: Vec<MemberId> = if compares_all { self.silent_stores().collect() } else { Vec::new() };
+        let mut silent: Vec<MemberId> = self.silent_stores().collect();
+        if planted(Plant::PrimaryNeverBehind) {
+            silent.clear();
+        }
         let is_awaited = |member: MemberId| {
             let may_respond =
                 !view.settings.is_witness(member) || view.is_synchronous(member) || state.floor > Some(own);
@@ -110,23 +109,16 @@ impl Promoter {
         };
         let can_confirm = |member: &MemberId| {
             let has_wal = view.sync_standing_of(*member).is_some_and(|it| match it.obstacle {
-                None => {
-                    view.primary() != Some(*member)
-                        || view.applies(Change::RejoiningMemberAllowsSkip) && has_diverged(view, *member)
-                }
+                None => view.primary() != Some(*member) || has_diverged(view, *member),
                 // Only a primary can end these obstacles.
-                Some(SyncObstacle::Diverged | SyncObstacle::MayHaveGoneBack) => {
-                    view.applies(Change::RejoiningMemberAllowsSkip)
-                }
+                Some(SyncObstacle::Diverged | SyncObstacle::MayHaveGoneBack) => true,
                 Some(_) => false,
             });
             view.votes(*member) && has_wal
         };
         // M1: only another primary can register that log, so waiting for its member cannot help.
-        let is_primary_unregistered = view.applies(Change::UnregisteredPrimaryIsNotAwaited)
-            && view
-                .heartbeat(state.primary)
-                .is_some_and(|it| it.electable == Err(Unelectable::NotRegistered));
+        let is_primary_unregistered =
+            view.heartbeat(state.primary).is_some_and(|it| it.electable == Err(Unelectable::NotRegistered));
         Attempt {
             // A witness that has refused the freeze will report no position.
             awaits_store: silent

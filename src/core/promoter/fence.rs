@@ -2,7 +2,7 @@
 
 use super::candidate::Phase;
 use super::{Promoter, decided};
-use crate::{BootNanos, Change, MemberView, Nanos, Plant, freeze_overdue, planted, report_overdue};
+use crate::{BootNanos, MemberView, Nanos, Plant, freeze_overdue, planted, report_overdue};
 use pgfo_events::prelude::*;
 use pgfo_events::{Announcement, Decision, Event, FenceReason, Observation, ProbeReport, Term, Verdict};
 
@@ -65,7 +65,7 @@ impl Orders {
             Decision::FreezePromised { .. } => {
                 self.freezing = true;
                 // The elections of another member must not postpone the repetition of a fence whose report was lost.
-                if !self.fencing || !view.applies(Change::FreezeDoesNotPostponeFence) {
+                if !self.fencing {
                     self.ordered_at = Some(view.now);
                 }
             }

@@ -4,7 +4,7 @@ use super::candidate::Phase;
 use super::{Promoter, decided};
 use crate::data::Origin;
 use crate::instances::past_first_fork;
-use crate::{BootNanos, Change, MemberView, Nanos, Plant, planted};
+use crate::{BootNanos, MemberView, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     Announcement, Deadline, Decision, Event, FollowOutcome, HistoryCheck, Lineage, Lsn, Observation,
@@ -75,7 +75,7 @@ impl Follower {
             Observation::PostmasterSeen { .. } | Observation::PostmasterGone { .. } => {
                 self.unattached_since = None;
             }
-            Observation::FreezeCompleted { .. } if view.applies(Change::FreezeEndsFollowing) => {
+            Observation::FreezeCompleted { .. } => {
                 if let Some(f) = self.following.as_mut().filter(|f| f.under_way) {
                     (f.under_way, f.due_at) = (false, view.after(Nanos(2 * view.settings.retry_interval.0)));
                 }
@@ -97,7 +97,9 @@ impl Follower {
     fn is_heard(&self, view: &MemberView) -> bool {
         view.settings.others().filter_map(|m| view.heartbeat(m)).any(|h| {
             let mark = h.heard_flushed.get(usize::from(view.me().0));
-            mark.is_some_and(|m| m.incarnation == view.process.incarnation && m.seq >= self.learned_in)
+            mark.is_some_and(|m| {
+                m.incarnation == view.process.incarnation && m.seq >= view.reported(self.learned_in)
+            })
         })
     }
 
@@ -138,9 +140,7 @@ impl Promoter {
                 self.follow_if_known(*term == self.view.announced_term(), out);
             }
             // R3: the stream is the only evidence for the new history, and may end before the next probe.
-            Observation::RejoinReported(report)
-                if report.has_rejoined() && self.view.applies(Change::RejoinConfirmsLineage) =>
-            {
+            Observation::RejoinReported(report) if report.has_rejoined() => {
                 let view = &self.view;
                 let winner = view
                     .announced()
@@ -204,8 +204,7 @@ impl Promoter {
     /// E3: a standby reconnects by itself to a primary that has won again. A freeze before the next probe would remove the evidence
     /// of where its new timeline came from.
     fn may_have_reattached(&self) -> bool {
-        self.view.applies(Change::ReattachmentIsProbed)
-            && self.follower.unattached_since.is_some()
+        self.follower.unattached_since.is_some()
             && self.view.voting.freeze.is_none()
             && matches!(&self.view.winners.history[..], [.., before, last] if before.primary == last.primary)
     }
@@ -227,7 +226,7 @@ impl Promoter {
         }
         // The standby already streams from the winner: a previous process ordered that, or the operator set it up or rebuilt
         // it.
-        let strange = view.lineage().is_none() && !view.diverged()
+        let strange = view.origin() == Origin::Unknown
             || self.cannot_have_made(winner.lineage.timeline)
             || view.former_data_cannot_stream(winner);
         let there = strange && !view.origin().is_foreign() && view.streams_line_of(winner);
@@ -281,8 +280,7 @@ impl Promoter {
         let switches = view.lineage() != Some(winner.lineage) && !view.diverged();
         if switches && view.frozen_at().is_none() {
             // R3: the view has the history of the replaced data until the rejoin has seen the standby stream.
-            let is_rejoining = view.applies(Change::RejoiningStandbyIsNotFrozen)
-                && self.automatic_rejoin.turns.awaits_streaming(view.me(), self.now());
+            let is_rejoining = self.automatic_rejoin.turns.awaits_streaming(view.me(), self.now());
             if (!self.may_attach_yet() || self.is_former_primary_at_fork(winner)) && !is_rejoining {
                 let nonce = view.process.nonce;
                 let promised = Decision::FreezePromised { term: winner.term, candidate: view.me(), nonce };
@@ -292,9 +290,8 @@ impl Promoter {
         }
         let notified = self.follower.following.is_some_and(|f| f.refused);
         let past_fork_bytes = view.past_fork_bytes().or_else(|| past_first_fork(view));
-        let unknown = view.lineage().is_none() && !view.diverged();
         // E3: after a log was lost, the member does not know the timeline history of its data.
-        let unknown = unknown && view.before_any_fork() && past_fork_bytes.is_none();
+        let unknown = view.origin() == Origin::Unknown && view.before_any_fork() && past_fork_bytes.is_none();
         if !view.diverged() && (past_fork_bytes == Some(0) || unknown) {
             out.push(decided(Decision::FollowOrdered { term: winner.term, primary: winner.primary }));
         } else if !notified {
@@ -354,9 +351,7 @@ impl Promoter {
     fn is_detached(&self) -> bool {
         let view = &self.view;
         // E18: its replay may have stopped at damage, which following repairs.
-        let is_urgent = view.applies(Change::NeededStandbyFollowsSooner)
-            && view.answer().is_some_and(|a| a.waits_for_wal)
-            && view.is_needed_for_commits();
+        let is_urgent = view.answer().is_some_and(|a| a.waits_for_wal) && view.is_needed_for_commits();
         let timeout = self.settings().follow_timeout;
         let patience = if is_urgent { timeout.min(REPAIR_AFTER).0 } else { timeout.0 };
         view.primary_status.verdict == Verdict::Reachable

@@ -5,7 +5,7 @@
 use super::candidate::Phase;
 use super::roster::commit;
 use super::{Promoter, decided, heard};
-use crate::{Adoption, Change, Plant, planted};
+use crate::{Adoption, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     Announcement, CandidacyKind, Decision, Event, FenceReason, Lineage, MemberId, MemberList, Message,
@@ -16,11 +16,12 @@ impl Promoter {
     /// Q12: takes the next step of fetching the WAL that an adoption would otherwise give up. Returns whether the adoption has to
     /// wait. Its origin repeats the request.
     pub(super) fn fetch_before_loss(&self, out: &mut Vec<Event>) -> bool {
+        if planted(Plant::AdoptsWithoutFetching) {
+            return false;
+        }
         let view = &self.view;
-        let applies = (view.applies(Change::AdoptionFetchesWalFirst) && view.sync_state().is_some()
-            || view.is_taking_over())
-            && view.primary_status.verdict.is_down();
-        if !applies || planted(Plant::AdoptsWithoutFetching) {
+        let has_sources = view.sync_state().is_some() || view.is_taking_over();
+        if !has_sources || !view.primary_status.verdict.is_down() {
             return false;
         }
         let is_busy = self.orders.freezing || matches!(self.candidate.phase, Phase::CatchingUp { .. });
@@ -85,9 +86,7 @@ impl Promoter {
             (member.removed, member.votes) = (id != me, id == me);
             member.upstream = None;
             // No other member could take over after a crash.
-            member.priority.take_if(|priority| {
-                id == me && *priority == 0 && view.applies(Change::SurvivorDropsPriorityZero)
-            });
+            member.priority.take_if(|priority| id == me && *priority == 0);
         }
         list.extensions.passive.clear();
         let mut roster = Roster { number, ..view.membership.roster.clone() };
@@ -138,9 +137,7 @@ impl Promoter {
         self.check_forced(self.view.may_replace_history(), false, accepts_loss, out)?;
         if self.view.logs_need_registering() {
             // Without the request for votes below, the registration would let any member win.
-            if self.view.applies(Change::NewHistoryPreemptsElection)
-                && (self.view.is_overruled() || !self.may_run_for_new_history(out))
-            {
+            if self.view.is_overruled() || !self.may_run_for_new_history(out) {
                 return Err(RequestRefusal::Busy);
             }
             self.register_all_logs(out);
@@ -159,9 +156,7 @@ impl Promoter {
         out: &mut Vec<Event>,
     ) -> RequestAnswer {
         let view = &self.view;
-        let is_risky = view.applies(Change::RiskyAdoptionNeedsConsent)
-            && !accepts_loss
-            && view.risk_of_forced_adoption(removes).is_some();
+        let is_risky = !accepts_loss && view.risk_of_forced_adoption(removes).is_some();
         let Some(why) = allowed.err().or(is_risky.then_some(NoAdoption::MayLoseCommits)) else {
             return Ok(());
         };
@@ -197,14 +192,9 @@ impl Promoter {
     }
 
     fn may_run_for_new_history(&self, out: &[Event]) -> bool {
-        let is_free = match self.candidate.phase {
-            Phase::Idle => true,
-            // These phases have opened no term. They last until the promises expire, when another member may win first.
-            Phase::Asking { .. } | Phase::Planned { .. } => {
-                self.view.applies(Change::NewHistoryPreemptsElection)
-            }
-            _ => false,
-        };
+        // These phases have opened no term. The last two last until the promises expire, when another member may win first.
+        let is_free =
+            matches!(self.candidate.phase, Phase::Idle | Phase::Asking { .. } | Phase::Planned { .. });
         is_free && !self.orders.fencing && !out.iter().any(is_fence) && !self.is_switching_over()
     }
 

@@ -2,7 +2,7 @@
 
 use super::candidate::Phase;
 use super::{Promoter, decided, guard_said};
-use crate::{BootNanos, Change, MemberView, Nanos, Plant, Quorum, kth_largest, planted};
+use crate::{BootNanos, MemberView, Nanos, Plant, Quorum, kth_largest, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     Deadline, Decision, Event, FenceReason, GuardReport, LeaseAsk, MemberId, Message, Observation,
@@ -166,11 +166,10 @@ impl Promoter {
                     && (*ordered || !self.view.is_writable())
                 {
                     // E18: only a restart can help a replay that hangs.
-                    match self.view.applies(Change::HungReplayIsFenced)
-                        && self.view.unreplayed_claim(*term).is_some()
-                    {
-                        true => self.fence(*term, FenceReason::PromotionFailed, out),
-                        false => self.release_or_fence(*term, FenceReason::PromotionUnknown, out),
+                    if self.view.unreplayed_claim(*term).is_some() {
+                        self.fence(*term, FenceReason::PromotionFailed, out)
+                    } else {
+                        self.release_or_fence(*term, FenceReason::PromotionUnknown, out)
                     }
                 }
             }
@@ -269,9 +268,7 @@ impl Promoter {
 
     fn is_overtaken(&self, echo: &LeaseAsk) -> bool {
         let is_last = self.is_own_echo(echo) && echo.number == self.number;
-        self.view.applies(Change::OvertakenLeaseRequestIsRepeated)
-            && is_last
-            && echo.roster_number < self.view.membership.roster.number
+        is_last && echo.roster_number < self.view.membership.roster.number
     }
 
     /// L1: the primary requests a renewal with every heartbeat.

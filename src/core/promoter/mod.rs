@@ -33,7 +33,7 @@ mod stored;
 mod suspension;
 mod switchover;
 
-use crate::{BootNanos, Change, MemberView, Plant, ViewRole, planted};
+use crate::{BootNanos, MemberView, Plant, ViewRole, planted};
 use automatic_rejoin::AutomaticRejoin;
 use candidate::{Candidate, Phase};
 use fence::Orders;
@@ -173,7 +173,7 @@ impl Promoter {
         let view = &self.view;
         self.follower.learned_in = seq;
         self.candidate.retry_at = view.now;
-        self.reunion.apart_since = view.applies(Change::ElectionAwaitsReturningMembers).then_some(view.now);
+        self.reunion.apart_since = Some(view.now);
         self.lease.repeated = view.leadership.tenure.is_some_and(|term| view.may_have_promoted_in(term));
         // E11: an election that was won but not announced continues only with fresh grants for its own term.
         let unannounced = view.leadership.tenure.filter(|t| *t > view.announced_term());

@@ -7,8 +7,8 @@ use crate::{Plant, planted};
 use alloc::sync::Arc;
 use pgfo_events::prelude::*;
 use pgfo_events::{
-    Decision, Event, MemberId, Message, Observation, PauseId, PauseRequest, PlannedPause, RESTART_REASON,
-    RequestAnswer, RequestRefusal, Verdict,
+    Decision, Event, MemberId, Message, Observation, PauseId, PauseRequest, PlannedPause, RequestAnswer,
+    RequestRefusal, Verdict,
 };
 use pgfo_replay::WallNanos;
 
@@ -199,9 +199,7 @@ impl Promoter {
             let patience = heartbeats * self.settings().heartbeat_interval.0;
             match view.planned_pause_over_for(now) {
                 Some(_) if self.starting.restarts() && planted(Plant::RestartProlongsPause) => {}
-                _ if self.has_restart_failed(planned) => {
-                    out.push(decided(Decision::PauseOver(planned.pause)))
-                }
+                _ if self.has_restart_failed() => out.push(decided(Decision::PauseOver(planned.pause))),
                 Some(over) if self.is_settled() || over.0 >= patience => {
                     out.push(decided(Decision::PauseOver(planned.pause)));
                 }
@@ -229,14 +227,9 @@ impl Promoter {
 
     /// M8: a pause that was begun for a restart has no purpose once PostgreSQL has failed to start. The command that would end it
     /// may have been interrupted.
-    fn has_restart_failed(&self, planned: &PlannedPause) -> bool {
+    fn has_restart_failed(&self) -> bool {
         let view = &self.view;
-        let is_for_restart = if view.has_pause_purposes() {
-            view.pauses.is_for_restart
-        } else {
-            planned.why == RESTART_REASON
-        };
-        is_for_restart && view.local.runs == Some(false) && view.instance.start_trouble.is_some()
+        view.pauses.is_for_restart && view.local.runs == Some(false) && view.instance.start_trouble.is_some()
     }
 
     /// M1: a member whose log was registered during the pause does not know of the pause, and could elect another primary.

@@ -8,7 +8,7 @@ use crate::{BootNanos, Change, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     Decision, Event, MemberId, NoElection, Placement, PlacementExtensions, Position, PreVoteResponse,
-    Refusal, Term, Unelectable, Verdict,
+    Preference, Refusal, Term, Unelectable, Verdict,
 };
 
 /// A member whose data differs waits for a sound one for this many leases, but at least `SOUND_WAIT_MIN` (E22).
@@ -108,6 +108,11 @@ impl Promoter {
         if !waits_for_any || self.now() >= *ends_at {
             self.plan(answers, out);
         }
+    }
+
+    pub(super) fn is_pre_vote_timer_early(&self) -> bool {
+        let is_early = matches!(self.candidate.phase, Phase::Asking { ends_at, .. } if self.now() < ends_at);
+        is_early && self.view.applies(Change::PreVoteOutlastsEarlyTimer)
     }
 
     pub(super) fn plan(&self, answers: &Answers, out: &mut Vec<Event>) {
@@ -238,25 +243,16 @@ impl Promoter {
 
     pub(super) fn placements(&self, answers: &Answers) -> Vec<Placement> {
         let place = |member| {
-            let (position, priority, preference, electable) = if member == self.view.me() {
-                (
-                    self.view.rough_position(),
-                    self.settings().priority,
-                    self.view.preference(),
-                    self.eligibility(),
-                )
+            let (position, preference, electable) = if member == self.view.me() {
+                (self.view.rough_position(), self.view.preference(), self.eligibility())
             } else {
                 let (_, t) = answers.get(&member)?;
                 let is_superseded =
                     t.position.is_some_and(|at| self.view.history().is_superseded(at.lineage));
                 let electable = if is_superseded { Err(Unelectable::Diverged) } else { t.electable };
-                (t.position, t.priority, self.view.peer_preference(member, t.priority), electable)
+                (t.position, self.view.peer_preference(member, t.priority), electable)
             };
-            // A plan of an earlier revision is derived as it was recorded, with the rank in the priority.
-            let (priority, location_rank) = match self.view.applies(Change::LocationRankIsSeparate) {
-                true => (preference.priority, preference.location_rank),
-                false => (priority, 0),
-            };
+            let Preference { priority, location_rank } = preference;
             let data_verdict = self.view.data_verdict(member);
             let extensions =
                 PlacementExtensions { location_rank, data_verdict, ..PlacementExtensions::default() };
@@ -286,9 +282,7 @@ impl Promoter {
             };
             // Q3: the proof shows whether the former primary's further WAL has an acknowledged commit.
             let view = &self.view;
-            let is_judged_by_proof = view.applies(Change::ProofReplacesWaitForStart)
-                && view.binding_sync_state().is_some()
-                && view.primary() == Some(p.member);
+            let is_judged_by_proof = view.binding_sync_state().is_some() && view.primary() == Some(p.member);
             just_started && p.position > own && !is_judged_by_proof
         };
         placements.iter().find(starts).and_then(|p| Some((p.member, p.position?)))

@@ -4,11 +4,11 @@
 
 use super::candidate::Phase;
 use super::{Promoter, decided};
-use crate::{Change, Nanos, Plant, planted};
+use crate::{Nanos, Plant, planted};
 use alloc::sync::Arc;
 use pgfo_events::prelude::*;
 use pgfo_events::{
-    Capability, Decision, Event, MemberId, Message, Observation, RequestAnswer, RequestRefusal, SyncDecision,
+    Decision, Event, MemberId, Message, Observation, RequestAnswer, RequestRefusal, SyncDecision,
     SyncMessage, SyncObservation, SyncOrder, SyncPolicy, SyncRule, SyncState, SyncVersion, Term,
 };
 
@@ -169,8 +169,7 @@ impl Promoter {
             return self.check_setting(true);
         }
         // Q7: the commits under another manager's setting count too.
-        if view.applies(Change::StrictKeepsInheritedCount)
-            && policy.strict
+        if policy.strict
             && state.reached == 0
             && let Some(SyncRule::Any { count, .. }) =
                 view.quorum_commit.setting.report.as_ref().map(|it| &it.setting)
@@ -237,8 +236,8 @@ impl Promoter {
         };
         let is_chosen =
             own.edition > in_force.edition || own.edition == in_force.edition && members.clone().all(agrees);
-        // A voter of an earlier release would vote without regard to the state.
-        let supports = |m| !view.votes(m) || view.reaches(m) && !view.lacks(m, Capability::QuorumCommit);
+        // An unreachable voter may run a release that votes without regard to the state.
+        let supports = |m| !view.votes(m) || view.reaches(m);
         let is_supported = in_force.is_quorum() || members.all(supports);
         if is_chosen && is_supported { own } else { in_force }
     }

@@ -2,7 +2,7 @@
 //! primary. The machine reads only its own state and the view. It also repoints a standby that has missed a failover.
 
 use crate::instances::{has_diverged, postgres_of};
-use crate::{BootNanos, Change, MemberView, Nanos, Plant, planted};
+use crate::{BootNanos, MemberView, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{Decision, Event, MemberId, Observation, RepointOutcome, Verdict};
 use serde::{Deserialize, Serialize};
@@ -58,9 +58,7 @@ impl Repoint {
 
     pub(super) fn apply(&mut self, view: &MemberView, decision: &Decision) {
         if matches!(decision, Decision::FollowOrdered { .. } | Decision::RepointOrdered { .. })
-            && (self.upstream_of(view.me()).is_some()
-                || (view.sync_state().is_some() || view.applies(Change::StandbyLeavesFormerPrimary))
-                    && self.choice.is_some())
+            && (self.upstream_of(view.me()).is_some() || self.choice.is_some())
         {
             self.pending_until = Some(view.after(Nanos(2 * view.settings.follow_timeout.0)));
         }
@@ -82,8 +80,7 @@ impl Repoint {
         let may_confirm =
             view.sync_state().is_some() && view.votes(view.me()) && !view.settings.extensions.nosync;
         let was_primary = |sender: MemberId| {
-            let is_configured =
-                view.applies(Change::StandbyLeavesFormerPrimary) && !self.upstreams.is_empty();
+            let is_configured = !self.upstreams.is_empty();
             is_configured && view.winners.history.iter().any(|winner| winner.primary == sender)
         };
         let strays =

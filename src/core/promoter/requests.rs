@@ -11,7 +11,7 @@ use pgfo_replay::WallNanos;
 impl Promoter {
     pub(super) fn decide_request(&self, record: &Record, out: &mut Vec<Event>) {
         let Event::Observed(observation) = &record.event else { return };
-        let Some(request) = self.view.request_in(observation) else { return };
+        let Some(request) = self.view.any_request_in(observation) else { return };
         if request.target != self.view.me() {
             return;
         }
@@ -22,6 +22,9 @@ impl Promoter {
     }
 
     fn perform(&self, request: &RequestEnvelope, now: WallNanos, out: &mut Vec<Event>) -> RequestAnswer {
+        if self.view.is_outdated(request) {
+            return Err(RequestRefusal::Outdated);
+        }
         match request.command.addressee() {
             Addressee::Primary if self.is_inactive() => return Err(RequestRefusal::NotPrimary),
             Addressee::Member(_) if self.is_inactive() => return Err(RequestRefusal::NoPostgres),

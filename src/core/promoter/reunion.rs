@@ -2,7 +2,7 @@
 
 use super::Promoter;
 use super::candidate::Answers;
-use crate::{BootNanos, Change, MemberView, Nanos, Plant, planted};
+use crate::{BootNanos, MemberView, Nanos, Plant, planted};
 use pgfo_events::{
     Decision, MemberId, Observation, PreVoteResponse, ProbeReport, Refusal, Unelectable, Verdict,
 };
@@ -56,7 +56,7 @@ impl Reunion {
 
 /// Returns when a member's last heartbeat arrived, if it has missed the next one.
 fn silent_since(view: &MemberView, member: MemberId) -> Option<BootNanos> {
-    let peer = view.peer(member).filter(|_| view.applies(Change::OutageBeginsWithSilence))?;
+    let peer = view.peer(member)?;
     Some(peer.heard_at.max(peer.connected_at))
         .filter(|at| view.now.nanos_since(*at) > 2 * view.settings.heartbeat_interval.0)
 }

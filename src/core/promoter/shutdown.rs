@@ -3,7 +3,7 @@
 //! this member holds too.
 
 use super::{Promoter, decided, guard_said, heard};
-use crate::{BootNanos, Change, MemberView, Nanos, Plant, planted};
+use crate::{BootNanos, MemberView, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     Deadline, Decision, Event, GuardReport, MemberId, Message, Observation, OperatorRequest, PauseId,
@@ -276,7 +276,7 @@ impl Promoter {
             return;
         };
         // M5: a fence that is in progress ends the tenure, and with it the pause.
-        if p.stays && self.orders.fencing && self.view.applies(Change::FenceExcludesPause) {
+        if p.stays && self.orders.fencing {
             return;
         }
         let agreed: Vec<MemberId> = p.agreed.iter().copied().filter(|m| self.view.votes(*m)).collect();

@@ -3,7 +3,7 @@
 //! over (E14). This module does not decide whether the instance may accept writes (L9).
 
 use super::{Promoter, decided};
-use crate::{BootNanos, Change, MemberView, Nanos, Plant, planted};
+use crate::{BootNanos, MemberView, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{Decision, Event, Observation, OperatorRequest, ProbeReport, StartOutcome};
 use serde::{Deserialize, Serialize};
@@ -32,7 +32,7 @@ pub(super) struct Starting {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ordered_at: Option<BootNanos>,
     /// The number of starts since the instance last answered.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "crate::layout::is_default")]
     tries: u32,
     /// The earliest time for the next start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -49,11 +49,6 @@ pub(super) struct Starting {
     /// The start time of the postmaster that is to be restarted, and the time of that order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     replaced: Option<(i64, BootNanos)>,
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
-fn is_zero(n: &u32) -> bool {
-    *n == 0
 }
 
 impl Starting {
@@ -100,8 +95,7 @@ impl Starting {
                 self.replaced = self
                     .replaced
                     .filter(|(old, since)| *old == answer.postmaster_started && reported(*since));
-                self.has_returned |=
-                    self.returns && answer.in_recovery && view.applies(Change::FormerPrimaryFollowsAtOnce);
+                self.has_returned |= self.returns && answer.in_recovery;
                 // An instance that is already a standby, or is still the primary, is not about to come back.
                 self.returns &= !answer.in_recovery && view.successor().is_some();
             }
@@ -157,9 +151,7 @@ impl Promoter {
     /// Returns whether the election after this member's switchover is over.
     fn has_handed_over(&self) -> bool {
         let view = &self.view;
-        self.starting.returns
-            && view.primary() != Some(view.me())
-            && view.applies(Change::FormerPrimaryStartsAtOnce)
+        self.starting.returns && view.primary() != Some(view.me())
     }
 
     fn start(&self, out: &mut Vec<Event>) {

@@ -3,7 +3,7 @@
 
 use super::{Promoter, decided};
 use crate::view::{SWITCHOVER_MAX, Stop};
-use crate::{Nanos, Plant, planted};
+use crate::{Change, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     DataVerdict, Decision, Event, FenceReason, MemberId, NoSwitchover, Observation, OperatorRequest,
@@ -165,6 +165,10 @@ impl Promoter {
 
     /// G4: returns how long this member lets the successor run first. After that, the best placed member takes over.
     pub(super) fn successor_head_start(&self) -> Nanos {
+        // Q3: the successor cannot yield to an unannounced winner, and each of its attempts would restart the wait.
+        if self.view.unannounced_promotion().is_some() && self.view.applies(Change::WinnerGivesNoHeadStart) {
+            return Nanos(0);
+        }
         match self.view.successor() {
             // The successor yielded, or asked this member to run for election.
             _ if self.candidate.tries.preferred => Nanos(0),

@@ -3,7 +3,7 @@
 
 use super::MemberView;
 use super::salvage::Salvage;
-use crate::{BootNanos, Change, Nanos, Plant, Transition, planted};
+use crate::{BootNanos, Nanos, Plant, Transition, planted};
 use pgfo_events::{
     Announcement, Answer, CandidacyKind, DataChange, Decision, Lsn, MemberId, Message, NoAdoption,
     Observation, OperatorRequest, ProbeReport, Refusal, Term, Unelectable, Verdict,
@@ -38,7 +38,7 @@ pub struct Adoption {
     /// Whether this member has registered all logs for that adoption (E17).
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub has_registered: bool,
-    #[serde(skip_serializing_if = "Salvage::is_default")]
+    #[serde(skip_serializing_if = "crate::layout::is_default")]
     pub salvage: Salvage,
 }
 
@@ -50,27 +50,21 @@ impl Adoption {
     fn forget_requests(&mut self) {
         (self.requested_at, self.named_at, self.has_registered) = (None, None, false);
     }
-
-    pub(super) fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
 }
 
 impl MemberView {
     // ---- folding: called before the rest of the view folds the same record ----------------
 
     pub(super) fn observe_adoption(&mut self, observation: &Observation) {
-        if self.applies(Change::NamingLapses) && self.is_named_in(observation) {
+        if self.is_named_in(observation) {
             self.adoption.named_at = Some(self.now);
         }
         match observation {
             Observation::ProcessStarted(_) => self.adoption.forget_requests(),
             Observation::ProbeCompleted { target, report: ProbeReport::Answered(answer), .. }
-                if *target == self.me()
-                    && self.applies(Change::ReplacedDataIsDetected)
-                    && self.instance.unidentified.is_none() =>
+                if *target == self.me() && self.instance.unidentified.is_none() =>
             {
-                self.adoption.changed = self.compare_data(answer);
+                self.adoption.changed = self.compare_data(answer, self.membership.forgetful);
                 self.adoption.changed_lsn =
                     self.adoption.changed.and(self.adoption.changed_lsn.max(answer.lsn()));
             }
@@ -145,20 +139,22 @@ impl MemberView {
 
     /// E17: returns whether this member has made elections possible again for its own adoption, which the operator still requests.
     pub(crate) fn holds_elections(&self) -> bool {
-        self.applies(Change::RegistrationHoldsElections)
-            && self.adoption.has_registered
+        self.adoption.has_registered
             && self.adoption.named_at.is_some_and(|at| self.now.nanos_since(at) < REQUEST_GAP_MAX.0)
     }
 
     /// O3: returns how the data that gave this answer differs from the data that was elected.
-    fn compare_data(&self, answer: &Answer) -> Option<DataChange> {
+    pub(crate) fn compare_data(&self, answer: &Answer, has_lost_records: bool) -> Option<DataChange> {
         let elected = self.announced()?;
         let same_system = answer.system_id == elected.system_id;
         let known = self.adoption.changed.filter(|change| *change != DataChange::SystemId || !same_system);
         // A pause for a stopped daemon may end before the first answer of a PostgreSQL instance that was started in the
         // meantime.
         let could_change = self.pause_protects() || !self.is_writable();
-        if self.leadership.tenure != Some(elected.term) || !could_change || planted(Plant::ChangedDataLeads) {
+        if planted(Plant::ChangedDataLeads) {
+            return known;
+        }
+        if self.leadership.tenure != Some(elected.term) || !could_change {
             return known;
         }
         if !same_system {
@@ -170,9 +166,7 @@ impl MemberView {
         }
         if answer.timeline.is_some_and(|timeline| timeline != elected.lineage.timeline) {
             // The log may have lost the election of that timeline, which is then unknown to it (E3). M7 fences the instance.
-            let may_be_elected =
-                self.applies(Change::RolledBackLogJudgesNoTimeline) && self.membership.forgetful;
-            return if may_be_elected { known } else { Some(DataChange::Timeline) };
+            return if has_lost_records { known } else { Some(DataChange::Timeline) };
         }
         let restarted = answer.postmaster_started > self.local.last_started;
         (restarted && self.ends_before_tenure(answer)).then_some(DataChange::Position)
@@ -237,8 +231,7 @@ impl MemberView {
         // E17: the lost logs may have known a newer state, so not even the named member may claim a proof.
         let is_held = |member| self.heartbeat(member).is_some_and(|it| it.extensions.holds_elections);
         let requested = self.adoption.requested_at.is_some_and(|at| self.now.nanos_since(at) < hold)
-            || self.applies(Change::RegistrationHoldsElections)
-                && self.primary_status.verdict.is_down()
+            || self.primary_status.verdict.is_down()
                 && (self.holds_elections() || self.settings.others().any(is_held));
         match self.leadership.tenure {
             Some(_) => None,
@@ -254,14 +247,19 @@ impl MemberView {
     pub fn may_continue_alone(&self, replace_history: bool) -> Result<(), NoAdoption> {
         // A member whose removal was in progress may be the only one left.
         self.may_force(self.settings.has_postgres() || self.has_left(self.me()))?;
-        if self.hears_registered_quorum() && !planted(Plant::SurvivorBesideQuorum) {
+        let mut hears_quorum = self.hears_registered_quorum();
+        if planted(Plant::SurvivorBesideQuorum) {
+            hears_quorum = false;
+        }
+        if hears_quorum {
             return Err(NoAdoption::QuorumReachable);
         }
         let lease = self.settings.lease_duration.0;
         // A stalled daemon could not have heard any member.
-        let counts_stalls =
-            self.applies(Change::SurvivorListensAfterStall) && !planted(Plant::StalledSurvivorContinues);
-        let listens_since = if counts_stalls { self.health.awake_since } else { self.started_at };
+        let mut listens_since = self.health.awake_since;
+        if planted(Plant::StalledSurvivorContinues) {
+            listens_since = self.started_at;
+        }
         let just_lost = |m| {
             let last = self.peer(m).map_or(listens_since, |peer| peer.heard_at.max(listens_since));
             !self.reaches(m) && self.now.nanos_since(last) < lease
@@ -295,9 +293,7 @@ impl MemberView {
 
     /// Returns whether this member cannot be elected because its log, or the logs of too many voters, are not registered (M1).
     pub fn logs_need_registering(&self) -> bool {
-        !self.registered()
-            || !self.hears_registered_quorum()
-            || self.applies(Change::NewHistoryRegistersDamagedLogs) && self.has_forgotten_rosters()
+        !self.registered() || !self.hears_registered_quorum() || self.has_forgotten_rosters()
     }
 
     /// E10: returns whether this member knows no roster, and some log has lost records. No ordinary adoption succeeds then.
@@ -314,9 +310,8 @@ impl MemberView {
     pub fn must_register_logs(&self) -> bool {
         let is_idle =
             |m: MemberId| self.has_left(m) || self.heartbeat(m).is_some_and(|h| h.lease_left.is_none());
-        let is_own_new = self.applies(Change::NamedMemberRegistersOwnLog) && !self.registered();
         !self.before_rosters()
-            && (is_own_new || !self.hears_registered_quorum())
+            && (!self.registered() || !self.hears_registered_quorum())
             && self.settings.others().all(is_idle)
     }
 
@@ -332,10 +327,7 @@ impl MemberView {
                     && h.extensions.sync.version == self.quorum_commit.version()
             })
         };
-        self.applies(Change::NamedMemberRegistersAllLogs)
-            && self.must_register_logs()
-            && self.may_replace_history().is_ok()
-            && self.settings.others().all(agrees)
+        self.must_register_logs() && self.may_replace_history().is_ok() && self.settings.others().all(agrees)
     }
 
     /// Returns whether the survivor can win its own vote now (O1).

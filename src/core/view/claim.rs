@@ -2,7 +2,7 @@
 //! votes, how far its replay is known to have come, and damage in its WAL.
 
 use super::MemberView;
-use crate::{Change, Plant, Transition, planted};
+use crate::{Plant, Transition, planted};
 use pgfo_events::{
     CandidacyKind, Decision, Event, FollowOutcome, FreezeOutcome, Lsn, Observation, Position, ProbeReport,
     PromotionOutcome, ReplayOutcome, Term,
@@ -32,10 +32,6 @@ enum ReplayOrder {
 }
 
 impl Claim {
-    pub(super) fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-
     fn see_replayed(&mut self, replayed: Option<Lsn>) {
         self.damaged_at.take_if(|at| replayed > Some(*at));
         self.damaged_until.take_if(|end| replayed >= Some(end.lsn));
@@ -92,9 +88,6 @@ impl MemberView {
 
     /// Folds a record that the rest of the view has folded already.
     pub(super) fn fold_claim(&mut self, event: &Event) {
-        if !self.applies(Change::WinnerReplaysItsClaim) {
-            return;
-        }
         match event {
             Event::Observed(observation) => self.observe_claim(observation),
             Event::Decided(Decision::VoteRequested(ask)) => {
@@ -162,7 +155,7 @@ impl MemberView {
                 term,
                 outcome: PromotionOutcome::Promoted { switched_at, .. },
                 ..
-            } if self.forked_short(*term, *switched_at) => self.data.state.apply(Transition::Strayed),
+            } if self.forked_short(*term, *switched_at) => self.data.state.apply(Transition::ForkedShort),
             _ => {}
         }
     }

@@ -1,7 +1,7 @@
 //! Rules for copies of a member: a clone that runs beside the original (I5, I6), and a host that was restored from a snapshot (M7).
 
 use super::MemberView;
-use crate::{Change, Nanos, Plant, planted};
+use crate::{Nanos, Plant, planted};
 use pgfo_events::{BootId, MemberId};
 
 /// A daemon that has just started delays the start of a paused primary for at most this long, while it waits for its peers.
@@ -25,11 +25,10 @@ impl MemberView {
 
     /// M7, I5: returns whether this member knows that it is a copy: its log was rolled back, or the original runs elsewhere.
     pub fn is_copy(&self) -> bool {
-        let known = self.membership.forgetful || self.health.duplicate;
-        known
-            && self.applies(Change::PauseProtectsNoCopy)
-            && self.leases()
-            && !planted(Plant::RolledBackKeepsPause)
+        if planted(Plant::RolledBackKeepsPause) {
+            return false;
+        }
+        (self.membership.forgetful || self.health.duplicate) && self.leases()
     }
 
     /// M7: returns whether a pause allows this member's PostgreSQL instance to start as the primary. Only the peers can detect

@@ -8,7 +8,7 @@ mod slowness;
 mod suspension;
 
 use super::MemberView;
-use crate::{BootNanos, Change, Nanos};
+use crate::{BootNanos, Nanos};
 use pgfo_events::{Event, MemberId, Observation};
 pub use recurrence::RECURRENCE_WINDOW;
 use serde::{Deserialize, Serialize};
@@ -20,16 +20,10 @@ pub struct Disturbances {
     slowness: slowness::Slowness,
     absence: absence::Absence,
     recurrence: recurrence::Recurrence,
-    #[serde(skip_serializing_if = "suspension::Suspension::is_default")]
+    #[serde(skip_serializing_if = "crate::layout::is_default")]
     suspension: suspension::Suspension,
     #[serde(skip_serializing_if = "Option::is_none")]
     frozen_host: Option<frozen_host::FrozenHost>,
-}
-
-impl Disturbances {
-    pub(super) fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
 }
 
 impl MemberView {
@@ -39,14 +33,12 @@ impl MemberView {
             let absence = self.disturbances.absence.of_next_process();
             let frozen_host = self.disturbances.frozen_host;
             self.disturbances = Disturbances { absence, frozen_host, ..Disturbances::default() };
-        } else if self.applies(Change::DisturbancesAreTracked) {
+        } else {
             self.fold_blip(event);
             self.fold_slowness(event);
             self.fold_absence(event);
             self.fold_recurrence(event);
-            if self.applies(Change::SuspendedPrimaryMayResume) {
-                self.fold_suspension(event);
-            }
+            self.fold_suspension(event);
         }
     }
 

@@ -2,7 +2,7 @@
 //! earlier position is really behind. `pgfo status` uses it; no decision depends on it.
 
 use super::MemberView;
-use crate::{BootNanos, Change};
+use crate::BootNanos;
 use pgfo_events::{Lsn, Term};
 use serde::{Deserialize, Serialize};
 
@@ -20,9 +20,7 @@ pub struct PrimarySamples {
 
 impl MemberView {
     pub(super) fn sample_primary(&mut self) {
-        let Some((term, last)) =
-            self.primary_status.primary_lsn.filter(|_| self.applies(Change::PrimaryPositionIsSampled))
-        else {
+        let Some((term, last)) = self.primary_status.primary_lsn else {
             return;
         };
         let samples = self.primary_status.primary_samples.filter(|s| s.term == term);

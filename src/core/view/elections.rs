@@ -1,7 +1,7 @@
 //! The elections since a primary last served clients for a while, and whether this member was a winner that failed to serve (E5).
 
 use super::MemberView;
-use crate::{BootNanos, Change, Nanos, Plant, planted};
+use crate::{BootNanos, Nanos, Plant, planted};
 use pgfo_events::{Deadline, Decision, Event, FenceReason, MemberId, Observation, Term, Verdict};
 use serde::{Deserialize, Serialize};
 
@@ -26,16 +26,10 @@ pub struct Elections {
     failed_in: Term,
 }
 
-impl Elections {
-    pub(super) fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
 impl MemberView {
     /// Returns the last term in which a member won and then failed to serve, or 0 if a primary has served for a while since.
     pub fn failed_in(&self, member: MemberId) -> Term {
-        if !self.applies(Change::FailedWinnerRanksLast) || planted(Plant::FailedWinnerKeepsRank) {
+        if planted(Plant::FailedWinnerKeepsRank) {
             return Term(0);
         }
         if member == self.me() {
@@ -94,16 +88,13 @@ impl MemberView {
 
     /// Folds a record that the rest of the view has folded already.
     pub(super) fn fold_elections(&mut self, event: &Event) {
-        if !self.applies(Change::FailedWinnerRanksLast) {
-            return;
-        }
         let tenure = self.leadership.tenure;
         match event {
             // The clock may be that of another boot.
             Event::Observed(Observation::ProcessStarted(_)) => {
                 (self.elections.first_at, self.elections.served_since) = (None, None)
             }
-            Event::Observed(Observation::HeartbeatDue { .. }) if !self.elections.is_default() => {
+            Event::Observed(Observation::HeartbeatDue { .. }) if self.elections != Elections::default() => {
                 let since = self.elections.served_since.unwrap_or(self.now);
                 self.elections.served_since = self.primary_serves().then_some(since);
                 if self.has_lasted(self.elections.served_since, SERVED_UNITS) {

@@ -1,7 +1,7 @@
 //! How the view folds records. The meaning of an old event never changes here.
 
 use super::{Freeze, HISTORY_MAX, Lease, Local, MemberView, Peer, Promise, RoleFailures, Vote};
-use crate::{BootNanos, Change, Plant, Revision, Transition, planted};
+use crate::{BASELINE_REVISION, BootNanos, Change, Plant, Revision, Transition, planted};
 use alloc::sync::Arc;
 use pgfo_events::{
     Announcement, Answer, Decision, Event, FenceReason, FollowOutcome, GuardReport, HistoryCheck,
@@ -13,6 +13,10 @@ use pgfo_replay::Seq;
 impl MemberView {
     /// Folds one record.
     pub fn evolve(&mut self, record: &Record) {
+        if self.revision.predates(BASELINE_REVISION) { self.inherit(record) } else { self.fold(record) }
+    }
+
+    pub(crate) fn fold(&mut self, record: &Record) {
         // A heartbeat is due in each interval, so a longer gap between records means that the process stalled.
         if record.boot.nanos_since(self.now) > 2 * self.settings.heartbeat_interval.0 {
             self.health.awake_since = record.boot;
@@ -42,6 +46,7 @@ impl MemberView {
             Event::Observed(o) => self.observe(o),
             Event::Decided(d) => self.conclude(d),
         }
+        self.fold_unsent(record);
         self.fold_claim(&record.event);
         self.fold_salvage(&record.event);
         self.close_abandoned_losses();
@@ -58,10 +63,7 @@ impl MemberView {
         self.identify(observation);
         self.see_switchover(observation);
         match observation {
-            Observation::ProcessStarted(start) => {
-                self.restart(start);
-                self.inherit_promotion();
-            }
+            Observation::ProcessStarted(start) => self.restart(start),
             Observation::HeartbeatDue { flushed } => {
                 self.flushed = *flushed;
                 self.sample_primary();
@@ -80,9 +82,8 @@ impl MemberView {
                 // E4: the position of a new postmaster has to settle again.
                 self.local.receiver_ran_in = None;
                 // E3: a standby that was frozen past the fork may have been restored to an earlier position.
-                let (announced, applies) =
-                    (self.announced_term(), self.applies(Change::NewPostmasterVoidsFrozenPosition));
-                if let Some(freeze) = self.voting.freeze.as_mut().filter(|f| applies && f.term <= announced) {
+                let announced = self.announced_term();
+                if let Some(freeze) = self.voting.freeze.as_mut().filter(|freeze| freeze.term <= announced) {
                     freeze.outcome.take_if(|outcome| outcome.frozen().is_some());
                 }
             }
@@ -131,9 +132,7 @@ impl MemberView {
                 if let Some(p) = self.peers.get_mut(usize::from(member.0)) {
                     p.connected = true;
                     p.process = Some(*process);
-                    if self.revision.applies(Change::ReconnectedMemberIsCompared) {
-                        p.connected_at = self.now;
-                    }
+                    p.connected_at = self.now;
                 }
             }
             Observation::PeerCapabilities { member, capabilities } => {
@@ -150,7 +149,7 @@ impl MemberView {
             }
             Observation::GuardReported(report) => {
                 self.local.started_since_fence &= !matches!(report, GuardReport::FenceBegun { .. });
-                let lost = *report == GuardReport::Lost && self.applies(Change::UnguardedMemberIsUnelectable);
+                let lost = *report == GuardReport::Lost;
                 self.health.unguarded_since = lost.then(|| self.health.unguarded_since.unwrap_or(self.now));
             }
             Observation::FenceCompleted(outcome) => {
@@ -281,8 +280,8 @@ impl MemberView {
         self.primary_status.primary_samples = None;
         self.restart_switchover(same_boot);
         self.local = Local { last_started: self.local.last_started, ..Local::default() };
-        // L4: grants are not flushed, so the last one may be missing from the log.
         self.revision = Revision::new(start.core_revision);
+        // L4: grants are not flushed, so the last one may be missing from the log.
         self.voting.silent_until =
             self.now.plus_nanos(self.voting.promise_longest.max(self.membership.silence_owed).0);
         if planted(Plant::VotesAfterRestart) {
@@ -290,6 +289,7 @@ impl MemberView {
         }
         if planted(Plant::VoteForgotten) {
             self.voting.voted = None;
+            self.voting.freeze = None;
             self.voting.term_frozen = Term(0);
         }
         if let Some(p) = &mut self.voting.promise {
@@ -330,9 +330,7 @@ impl MemberView {
             self.local.last_started = answer.postmaster_started;
             self.see_replay(&answer);
             // E4: a WAL receiver may have run between two probes, and a delayed standby never shows the end of its WAL.
-            let has_received = self.applies(Change::ReceivedWalSettlesPosition)
-                && answer.in_recovery
-                && answer.received > answer.replayed;
+            let has_received = answer.in_recovery && answer.received > answer.replayed;
             if answer.receiver || has_received {
                 self.local.receiver_ran_in = Some(answer.postmaster_started);
             } else if answer.in_recovery && answer.received.is_none() {
@@ -378,6 +376,11 @@ impl MemberView {
                     self.primary_status.primary_lsn = Some((a.term, lsn));
                 }
                 peer.heartbeat = Some(Arc::clone(h));
+                // M5: every member may have missed the end of a pause that none had agreed to. A primary that loses its record of
+                // that end sends the plan again.
+                if self.pauses.paused.is_none() && self.applies(Change::UnheldPlanEndsWithHeartbeat) {
+                    self.forget_planned(|pause| pause.primary == from && h.resumed >= Some(pause));
+                }
             }
             Message::PreVoteAnswered(t) => {
                 peer.heard_at = self.now;
@@ -443,8 +446,7 @@ impl MemberView {
             Decision::LeaseGranted { to, ask, until, .. } => {
                 self.voting.promise =
                     Some(Promise { holder: *to, term: ask.term, number: ask.number, until: *until });
-                self.voting.promised_boot =
-                    (self.applies(Change::PromiseNamesBoot)).then_some(ask.process.boot_id);
+                self.voting.promised_boot = Some(ask.process.boot_id);
                 self.voting.promise_longest = self.voting.promise_longest.max(ask.duration);
             }
             Decision::FreezePromised { term, candidate, nonce } => {
@@ -477,10 +479,10 @@ impl MemberView {
             }
             Decision::VoteGranted { candidate, ask, until, .. } => {
                 self.voting.voted = Some(Vote { candidate: *candidate, ask: **ask });
+
                 self.voting.promise =
                     Some(Promise { holder: *candidate, term: ask.term, number: ask.number, until: *until });
-                self.voting.promised_boot =
-                    (self.applies(Change::PromiseNamesBoot)).then_some(ask.process.boot_id);
+                self.voting.promised_boot = Some(ask.process.boot_id);
                 self.voting.promise_longest = self.voting.promise_longest.max(ask.duration);
             }
             Decision::PauseAgreed(pause) => self.pauses.paused = Some(*pause),
@@ -518,21 +520,17 @@ impl MemberView {
             Decision::RollbackDetected { .. } => {
                 self.membership.forgetful = true;
                 // M7: its data may have been restored with the log, and written to since. Its position does not show that.
-                if self.applies(Change::RolledBackPrimaryDiverges) && self.is_writable() {
+                if self.is_writable() {
                     self.data.state.apply(Transition::Strayed);
                 }
             }
             // A member that wins with its own vote alone records an extension of its previous tenure's lease after that win.
-            Decision::LeaseExtended { term, until }
-                if !self.applies(Change::LeaseExtensionNeedsTenure)
-                    || self.leadership.tenure == Some(*term) =>
-            {
+            Decision::LeaseExtended { term, until } if self.leadership.tenure == Some(*term) => {
                 self.leadership.lease = Some(Lease { term: *term, until: *until });
             }
             Decision::FenceOrdered { why, .. } => {
                 self.local.started_since_fence = false;
-                let cut_off = matches!(why, FenceReason::LeaseExpired | FenceReason::GuardDecided);
-                if cut_off && self.applies(Change::CutOffPrimaryIsAwaited) {
+                if matches!(why, FenceReason::LeaseExpired | FenceReason::GuardDecided) {
                     self.leadership.cut_off_at = Some(self.now);
                 }
                 // E16: the lease of a winner may end before it has announced its promotion.
@@ -548,15 +546,21 @@ impl MemberView {
             }
             Decision::LeaseReleased { term, last_number } => {
                 self.release(self.settings.me, *term, *last_number);
-                if self.leadership.tenure == Some(*term) && !planted(Plant::TenureOutlivesRelease) {
+                if planted(Plant::TenureOutlivesRelease) {
+                    return;
+                }
+                if self.leadership.tenure == Some(*term) {
                     // L8: a slow answer of the fenced instance may arrive after the next start, and is no manual promotion.
                     let has_ended = self.local.runs == Some(false)
                         || self.local.started_since_fence && self.answer().is_none()
-                        || self.is_writable() && self.applies(Change::ReleaseOutdatesAnswer);
-                    if self.applies(Change::SupersededTenureEndsInFence) && has_ended {
+                        || self.is_writable();
+                    if has_ended {
                         self.local.superseded = Some(self.local.last_started);
                     }
                     self.leadership.tenure = None;
+                    if planted(Plant::LeaseOutlivesTenure) {
+                        return;
+                    }
                     self.leadership.lease = None;
                 }
             }
@@ -659,8 +663,7 @@ impl MemberView {
                 && !self.is_lease_overruled(winner.term)
                 && !self.may_write_unseen()
             {
-                let is_unseen = self.applies(Change::SupersededTenureEndsInFence) && self.answer().is_none();
-                self.local.superseded = is_unseen.then_some(self.local.last_started);
+                self.local.superseded = self.answer().is_none().then_some(self.local.last_started);
                 self.leadership.tenure = None;
                 self.leadership.lease = None;
             }

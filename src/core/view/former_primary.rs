@@ -3,7 +3,7 @@
 //! their positions with it.
 
 use super::MemberView;
-use crate::{BootNanos, Change, Nanos, Plant, planted};
+use crate::{BootNanos, Nanos, Origin, Plant, planted};
 use pgfo_events::{
     Decision, Event, Heartbeat, Lsn, MemberId, Observation, Position, StartOutcome, Timeline, Unelectable,
 };
@@ -55,7 +55,7 @@ impl MemberView {
                 self.primary_status.primary_lsn.max(Some((self.announced_term(), wal_end)));
         }
         let down = self.local.runs == Some(false) || self.leadership.tenure.is_none() && !self.settled();
-        if !down || !self.applies(Change::FormerPrimaryIsAwaited) || self.primary() != Some(self.me()) {
+        if !down || self.primary() != Some(self.me()) {
             self.instance.outage = None;
             return;
         }
@@ -94,7 +94,7 @@ impl MemberView {
         let recovers = outage.restarted && self.local.runs == Some(true) && waited < RECOVERY_WAIT.0;
         // Cleanly stopped data is intact until a start fails. systemd does not start a unit that the operator stopped.
         let stopped = outage.stopped_at.is_some() && (self.instance.unit.is_some() || !outage.start_ordered);
-        let intact = self.lineage() == Some(winner.lineage) && !self.diverged() && !self.is_unidentified();
+        let intact = self.origin() == Origin::Announced(winner.lineage) && !self.is_unidentified();
         let expected = waited < RESTART_WAIT.0 || recovers || stopped;
         if !expected || !intact || !self.registered() || self.is_writable() {
             return None;
@@ -152,9 +152,10 @@ impl MemberView {
 
     /// Q3: with quorum commit, a candidate waits for the old primary exactly if its proof needs that member.
     fn proof_replaces_wait(&self) -> bool {
-        self.applies(Change::ProofReplacesWaitForPrimary)
-            && self.binding_sync_state().is_some()
-            && !planted(Plant::AwaitsFormerPrimary)
+        if planted(Plant::AwaitsFormerPrimary) {
+            return false;
+        }
+        self.binding_sync_state().is_some()
     }
 
     /// Returns when this old primary was found cleanly stopped, if it has to be started because no standby may take over.
@@ -214,7 +215,7 @@ impl MemberView {
             let is_early = named < Some(winner.term)
                 && heard.term_seen >= winner.term
                 && matches!(heard.electable, Err(Unelectable::Restarting { .. }));
-            named == Some(winner.term) || is_early && self.applies(Change::JustAnnouncedPrimaryIsAwaited)
+            named == Some(winner.term) || is_early
         })
     }
 }

@@ -2,7 +2,7 @@
 //! roles and the status use the same functions.
 
 use super::MemberView;
-use crate::Change;
+use crate::Origin;
 use pgfo_events::prelude::*;
 use pgfo_events::{Lsn, MemberId, PostgresState, Timeline, Unelectable, Verdict};
 
@@ -67,9 +67,10 @@ fn fork_from(view: &MemberView, timeline: Timeline) -> Option<Lsn> {
 
 /// E3: returns how far the frozen local standby is past the fork, if its log is new, and its timeline ID is unambiguous.
 pub(crate) fn past_first_fork(view: &MemberView) -> Option<u64> {
-    let is_known =
-        view.applies(Change::NewLogChecksFirstFork) && view.lineage().is_none() && view.before_any_fork();
-    let frozen = view.frozen_at().filter(|_| is_known)?;
+    if view.lineage().is_some() || !view.before_any_fork() {
+        return None;
+    }
+    let frozen = view.frozen_at()?;
     let fork = fork_from(view, frozen.timeline?).filter(|at| *at > Lsn(0))?;
     Some(view.intact_until(frozen.lsn?).bytes_since(fork)).filter(|bytes| *bytes > 0)
 }
@@ -90,8 +91,7 @@ pub fn divergence_of(view: &MemberView, member: MemberId) -> Option<Diverged> {
         view.answer().filter(|a| a.in_recovery && !a.streaming && a.system_id == winner.system_id)?;
         match view.past_fork_bytes().or_else(|| past_first_fork(view)) {
             // A standby that is frozen and past a fork can no longer learn its timeline history.
-            None if view.lineage().is_none()
-                && !view.diverged()
+            None if view.origin() == Origin::Unknown
                 && (view.frozen_at().is_none() || view.before_any_fork()) =>
             {
                 return None;

@@ -2,7 +2,7 @@
 //! A timeline number alone never identifies a timeline history.
 
 use super::{HISTORY_MAX, MemberView};
-use crate::{BootNanos, Change, Plant, planted};
+use crate::{BootNanos, Plant, planted};
 use pgfo_events::{Announcement, Answer, Frozen, Lineage, MemberId, Position, Term, Timeline, Verdict};
 
 impl MemberView {
@@ -75,22 +75,16 @@ impl MemberView {
         if planted(Plant::PreVotePositionCounts) {
             return self.rough_position();
         }
-        match freeze.outcome.as_ref()?.frozen()? {
-            // The data directory may have been replaced since the last probe.
-            Frozen { system_id, .. }
-                if self.applies(Change::FreezeChecksSystemId)
-                    && self.system_id().is_some_and(|id| id != system_id)
-                    && !planted(Plant::FrozenSystemUnchecked) =>
-            {
-                None
-            }
-            Frozen { lsn: Some(lsn), settled: true, timeline, .. }
-                if !self.diverged() && !self.is_unidentified() =>
-            {
-                Some(Position { lineage: self.lineage_on(timeline)?, lsn: self.intact_until(lsn) })
-            }
-            _ => None,
+        let Frozen { system_id, lsn, settled, timeline, .. } = freeze.outcome.as_ref()?.frozen()?;
+        let expected = if planted(Plant::FrozenSystemUnchecked) { None } else { self.system_id() };
+        // The data directory may have been replaced since the last probe.
+        if expected.is_some_and(|id| id != system_id) {
+            return None;
         }
+        if !settled || self.diverged() || self.is_unidentified() {
+            return None;
+        }
+        Some(Position { lineage: self.lineage_on(timeline)?, lsn: self.intact_until(lsn?) })
     }
 
     /// Returns the observed position at which the current freeze stopped the standby (E2).
@@ -201,12 +195,13 @@ impl MemberView {
     /// E3: returns whether only the WAL can show that the frozen standby may follow. Promotions that no log remembers may have used
     /// its timeline ID twice.
     pub fn awaits_comparison(&self) -> bool {
-        self.applies(Change::UnexplainedDataIsCompared)
-            && self.frozen_at().is_some_and(|it| it.timeline > Some(Timeline(1)))
+        if planted(Plant::TimelineNumberTrusted) {
+            return false;
+        }
+        self.frozen_at().is_some_and(|it| it.timeline > Some(Timeline(1)))
             && self.lineage().is_none()
             && !self.diverged()
             && self.before_any_fork()
-            && !planted(Plant::TimelineNumberTrusted)
     }
 
     /// Returns whether the local data is on a timeline whose number no promotion under pgfo can have used a second time.
@@ -238,8 +233,7 @@ impl MemberView {
             return None;
         }
         // A frozen position is more recent than the last probe.
-        let frozen =
-            self.frozen_at().and_then(|f| f.lsn).filter(|_| self.applies(Change::LagUsesFrozenPosition));
+        let frozen = self.frozen_at().and_then(|f| f.lsn);
         Some(heard.bytes_since(self.intact_until(self.answer()?.lsn().max(frozen)?)))
     }
 

@@ -1,7 +1,7 @@
 //! Passive locations (M13), a primary in one of them (G7), and the forecast for the loss of a whole location.
 
 use super::MemberView;
-use crate::{Change, Plant, planted};
+use crate::{Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{Lsn, MemberId, Refusal, SyncObstacle, Unelectable};
 
@@ -50,13 +50,13 @@ impl MemberView {
 
     /// G7: returns the primary, if it is replaced automatically only by a standby that has all of its WAL.
     pub fn passive_primary(&self) -> Option<MemberId> {
-        self.primary().filter(|it| {
-            self.is_passive(*it)
-                && self.applies(Change::PassivePrimaryIsAwaited)
-                && self.binding_sync_state().is_none()
-                && !self.is_taking_over()
-                && !planted(Plant::SwapOutrunsPrimary)
-        })
+        if planted(Plant::SwapOutrunsPrimary) {
+            return None;
+        }
+        if self.binding_sync_state().is_some() || self.is_taking_over() {
+            return None;
+        }
+        self.primary().filter(|primary| self.is_passive(*primary))
     }
 
     /// G7: returns that primary with the position that its successor needs, which is `None` while it is unknown.

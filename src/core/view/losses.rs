@@ -3,7 +3,7 @@
 //! Members merge their lists entry by entry. The merge does not depend on the order of messages, so the list needs no leader.
 
 use super::MemberView;
-use crate::{BootNanos, Change, Plant, Revision, planted};
+use crate::{BootNanos, Plant, planted};
 use pgfo_events::loss::{
     Count, DiscardVerdict, Divergence, Interval, LOSSES_MAX, Limit, LostCommits, Protection, UNKNOWN_FORK,
 };
@@ -42,12 +42,10 @@ impl MemberView {
     /// After a lossless fork, a client has only been told of commits that did not wait for a standby. The WAL does not show which
     /// those are, so the span still bounds them. It must cover the commits that wait while a primary is being replaced (Q11).
     fn limit_after(&self, fork: Lsn, limit: Limit) -> Limit {
-        if !self.applies(Change::LosslessForkLiftsSizeLimit) || !self.is_lossless_fork(fork) {
+        if !self.is_lossless_fork(fork) {
             return limit;
         }
-        let waited =
-            if self.applies(Change::SpanCoversReplacement) { self.replacement_max() } else { Nanos(0) };
-        Limit { bytes: u64::MAX, span: limit.span.max(waited) }
+        Limit { bytes: u64::MAX, span: limit.span.max(self.replacement_max()) }
     }
 
     /// Returns the reason if this log does not show that an elected primary wrote all of the WAL.
@@ -86,8 +84,7 @@ impl MemberView {
         let mut forks = self.winners.history.iter().filter(|it| it.lineage == own).filter_map(|it| it.forked);
         forks.all(|(parent, at)| {
             // E16: an announcement omits the winner's unannounced timelines, each of which took a number.
-            let may_begin_later = self.applies(Change::TimelineMayBeginAfterFork)
-                && own.timeline.0.saturating_sub(parent.timeline.0) > 1;
+            let may_begin_later = own.timeline.0.saturating_sub(parent.timeline.0) > 1;
             at == Lsn(0) || at == found.timeline_begin || may_begin_later && at < found.timeline_begin
         })
     }
@@ -114,10 +111,7 @@ impl MemberView {
 
     /// Folds a record before the rest of the view does.
     pub(super) fn fold_losses(&mut self, record: &Record) {
-        if !self.applies(Change::LossesAreTracked) {
-            return;
-        }
-        if self.applies(Change::ReceivedWalIsElected) && self.fold_received_wal(&record.event) {
+        if self.fold_received_wal(&record.event) {
             self.data.elected_until =
                 self.data.elected_until.max(Some(later(record.wall, self.unflushed_max())));
         }
@@ -136,18 +130,13 @@ impl MemberView {
                     self.data.elected_until = Some(record.wall);
                 }
             }
-            Event::Observed(Observation::FenceDated(fence))
-                if self.applies(Change::LateFenceExtendsElectedTime)
-                    && self.has_ended_tenure(fence.ended()) =>
-            {
+            Event::Observed(Observation::FenceDated(fence)) if self.has_ended_tenure(fence.ended()) => {
                 let ago = record.boot.nanos_since(fence.ended());
                 self.extend_elected_to_fence(WallNanos(record.wall.0.saturating_sub_unsigned(ago)));
             }
             // A reboot is a fence that no guard can date.
             Event::Observed(Observation::ProcessStarted(start))
-                if Revision::new(start.core_revision).applies(Change::RebootCountsAsFence)
-                    && start.process.boot_id != self.process.boot_id
-                    && self.has_lease_of_this_boot() =>
+                if start.process.boot_id != self.process.boot_id && self.has_lease_of_this_boot() =>
             {
                 self.extend_elected_to_fence(record.wall);
             }
@@ -177,7 +166,7 @@ impl MemberView {
     /// Returns whether a guard's fence at this time was the end of this member's last tenure.
     fn has_ended_tenure(&self, fenced_at: BootNanos) -> bool {
         match self.leadership.tenure {
-            Some(_) => !self.applies(Change::RebootCountsAsFence) || self.has_lease_of_this_boot(),
+            Some(_) => self.has_lease_of_this_boot(),
             // A restarted daemon may hear of its successor before it hears from its guard.
             None => self.local.superseded.is_some() && fenced_at < self.started_at,
         }
@@ -203,27 +192,18 @@ impl MemberView {
             self.data.elected_until = Some(later(now, self.elected_margin()));
         } else if streams() {
             let unseen = Nanos(STREAMING_HEARTBEATS * self.settings.heartbeat_interval.0);
-            let unflushed = if self.applies(Change::StandbyMarginAddsHeartbeat) {
-                self.unflushed_max()
-            } else {
-                UNFLUSHED_MAX
-            };
-            self.data.elected_until = Some(later(now, self.at_least(unseen, unflushed)));
+            self.data.elected_until = Some(later(now, unseen.max(self.unflushed_max())));
         }
     }
 
+    /// With short timings, the margin must still cover the heartbeats that a power cut takes from the end of the log.
     pub(super) fn elected_margin(&self) -> Nanos {
-        self.at_least(self.settings.lease_duration, self.unflushed_max())
+        self.settings.lease_duration.max(self.unflushed_max())
     }
 
     /// Returns the longest time between the last heartbeat in the log and a crash.
     fn unflushed_max(&self) -> Nanos {
         Nanos(UNFLUSHED_MAX.0 + self.settings.heartbeat_interval.0)
-    }
-
-    /// With short timings, the margin must still cover the heartbeats that a power cut takes from the end of the log.
-    fn at_least(&self, margin: Nanos, unflushed: Nanos) -> Nanos {
-        if self.applies(Change::MarginCoversUnflushedLog) { margin.max(unflushed) } else { margin }
     }
 
     /// The old primary may never return to have its WAL read. Its last reported position is a lower bound for the loss.

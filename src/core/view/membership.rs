@@ -2,7 +2,7 @@
 //! quorum is a majority of each list.
 
 use super::{MemberView, Peer};
-use crate::{Change, Nanos, Plant, planted};
+use crate::{Nanos, Plant, planted};
 use alloc::sync::Arc;
 use pgfo_events::prelude::*;
 use pgfo_events::{ListedMember, ListedRoster, MemberId, MemberList, Refusal, Roster};
@@ -12,6 +12,8 @@ use pgfo_events::{ListedMember, ListedRoster, MemberId, MemberList, Refusal, Ros
 pub struct Membership {
     /// Whether this log was rolled back or lost (M1).
     pub forgetful: bool,
+    /// The positions of this log that no peer can know (M7).
+    pub unsent: Vec<super::unsent::Unsent>,
     pub roster: Roster,
     /// The last roster that this member accepted for a proposer (M1).
     pub roster_agreed: Option<Roster>,
@@ -107,8 +109,7 @@ impl MemberView {
     /// Returns whether too many voters may have accepted a member's removal for it to win. No primary removes itself, so a primary
     /// has won since.
     pub fn is_being_removed(&self, member: MemberId) -> bool {
-        let has_won = self.primary() == Some(member) && self.applies(Change::ElectionOutdatesRemoval);
-        self.has_accepted_removal(member) && !has_won
+        self.has_accepted_removal(member) && self.primary() != Some(member)
     }
 
     /// Returns whether a member was removed from the cluster.
@@ -158,14 +159,14 @@ impl MemberView {
     /// A member that lost its log, alone or together with all others, still uses the members that were in force. The first
     /// roster comes with those members.
     pub(super) fn keep_listed(&mut self, list: &MemberList) {
-        self.membership.kept_edition = (self.applies(Change::NewerMemberListIsKept)
-            && list.voters_before.is_empty())
-        .then_some(list.edition);
-        let is_usable = self.applies(Change::RegistrationKeepsNewerList)
-            && list.members.len() == self.settings.members.len();
-        self.membership.kept =
-            self.membership.kept_edition.filter(|_| is_usable).map(|_| Arc::new(list.clone()));
-        if self.membership.roster.number == 0 && !planted(Plant::MembersLostWithLogs) {
+        let is_settled = list.voters_before.is_empty();
+        let is_usable = is_settled && list.members.len() == self.settings.members.len();
+        self.membership.kept_edition = is_settled.then_some(list.edition);
+        self.membership.kept = is_usable.then(|| Arc::new(list.clone()));
+        if planted(Plant::MembersLostWithLogs) {
+            return;
+        }
+        if self.membership.roster.number == 0 {
             self.adopt_members(Some(&Arc::new(ListedRoster {
                 roster: self.membership.roster.clone(),
                 list: list.clone(),

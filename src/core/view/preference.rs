@@ -3,27 +3,18 @@
 use super::MemberView;
 use super::instances::postgres_of;
 use crate::choice::{Evidence, History, Merit, ReplayState, WalCopy};
-use crate::{Change, Plant, planted};
+use crate::{Plant, planted};
 use pgfo_events::{DataVerdict, MemberId, Position, Preference};
 
 impl MemberView {
     pub fn history(&self) -> History<'_> {
-        History {
-            winners: &self.winners.history,
-            state: self.binding_sync_state().map(|state| &**state),
-            revision: self.revision,
-        }
+        History { winners: &self.winners.history, state: self.binding_sync_state().map(|state| &**state) }
     }
 
     /// Returns the evidence that an election is expected to find, given the copies of the data members.
     pub fn forecast(&self, copies: impl IntoIterator<Item = WalCopy>) -> Evidence<'_> {
-        let stores = self
-            .settings
-            .others()
-            .filter(|member| {
-                self.applies(Change::ForecastIncludesWalStores) && self.settings.is_witness(*member)
-            })
-            .map(|member| {
+        let stores =
+            self.settings.others().filter(|member| self.settings.is_witness(*member)).map(|member| {
                 let bound = self.announced().and_then(|newest| self.heard_position(member, newest.lineage));
                 WalCopy { member, bound, ..WalCopy::default() }
             });

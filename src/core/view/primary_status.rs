@@ -14,4 +14,8 @@ pub struct PrimaryStatus {
     pub primary_lsn: Option<(Term, Lsn)>,
     /// Recent samples of the primary's position.
     pub primary_samples: Option<PrimarySamples>,
+    /// The term of the primary, if its last heartbeat said that its instance is unidentified (I2). It outlasts a restart.
+    pub unidentified_in: Option<Term>,
+    /// The term of the primary, if the operator has confirmed to this member that it is gone, and it has not been heard since.
+    pub confirmed_gone: Option<Term>,
 }

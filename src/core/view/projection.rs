@@ -16,7 +16,8 @@ impl Hash for MemberView {
             .hash(state);
         (&self.membership.roster, &self.membership.roster_agreed, self.membership.silence_owed).hash(state);
         self.winners.history.hash(state);
-        self.primary_status.verdict.hash(state);
+        let primary = &self.primary_status;
+        (primary.verdict, primary.unidentified_in, primary.confirmed_gone).hash(state);
         (&self.voting.voted, &self.voting.freeze, self.voting.term_frozen).hash(state);
         (self.voting.promised_boot, self.health.duplicate).hash(state);
         (&self.voting.promise, self.voting.released, self.voting.promise_longest, self.voting.silent_until)
@@ -43,7 +44,7 @@ impl Hash for MemberView {
             suspended.hash(state);
         }
         self.data.verdict.hash(state);
-        if !self.reach.is_default() {
+        if !crate::layout::is_default(&self.reach) {
             self.reach.hash(state);
         }
         if self.quorum_commit.state.is_some() {

@@ -11,7 +11,7 @@ mod standbys;
 mod stored;
 
 use super::MemberView;
-use crate::{BootNanos, Change, Quorum};
+use crate::{BootNanos, Quorum};
 use alloc::sync::Arc;
 use evidence::Evidence;
 use pgfo_events::prelude::*;
@@ -27,6 +27,8 @@ pub(super) use stored::StoredQuorumCommit;
 
 /// An order whose report has not arrived after this many freeze timeouts counts as failed.
 const ORDER_TIMEOUTS: u64 = 2;
+/// A WAL store remembers this many of the terms in which it was listed.
+const LISTED_TERMS_MAX: usize = 16;
 
 /// The state of quorum commit on this member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -48,6 +50,8 @@ pub struct QuorumCommit {
     pub receives_from: Option<Term>,
     /// The terms whose winners were promoted before the position of their proof. The next winner's state replaces that floor.
     pub short_forks: Vec<Term>,
+    /// The last terms whose newest known state lists this member's WAL store (Q9).
+    pub listed_in: Vec<Term>,
 }
 
 /// What this process has ordered for `synchronous_standby_names`, and what it has seen of it.
@@ -79,6 +83,14 @@ impl QuorumCommit {
     /// Returns the policy in force.
     pub fn policy(&self) -> SyncPolicy {
         self.state.as_ref().map(|state| state.policy).unwrap_or_default()
+    }
+
+    fn note_listing(&mut self, term: Term, is_listed: bool) {
+        self.listed_in.retain(|listed| *listed != term);
+        if is_listed {
+            self.listed_in.insert(0, term);
+            self.listed_in.truncate(LISTED_TERMS_MAX);
+        }
     }
 
     /// Returns the setting that is verified to be in effect.
@@ -129,9 +141,7 @@ impl MemberView {
             Event::Observed(Observation::QuorumCommit(SyncObservation::WalStoreChanged(report))) => {
                 self.quorum_commit.store = Some(Arc::clone(report));
             }
-            Event::Observed(Observation::StandbyConfigured(standby))
-                if self.applies(Change::CascadingStandbyLeavesList) =>
-            {
+            Event::Observed(Observation::StandbyConfigured(standby)) => {
                 let upstream = standby.upstreams.get(usize::from(self.me().0));
                 self.quorum_commit.standbys.own_upstream = upstream.copied().flatten();
             }
@@ -166,7 +176,7 @@ impl MemberView {
     }
 
     fn conclude_sync(&mut self, decision: &SyncDecision, seq: Seq) {
-        let (me, now) = (self.me(), self.now);
+        let (me, now, is_store) = (self.me(), self.now, self.settings.keeps_wal());
         let own = &mut self.quorum_commit;
         match decision {
             SyncDecision::Proposed { state, .. } | SyncDecision::Adopted(state) => {
@@ -174,6 +184,7 @@ impl MemberView {
                     own.setting.is_in_doubt &= !state.rule.covers(&SyncRule::ALONE);
                     (own.state, own.learned_at) = (Some(Arc::clone(state)), seq);
                     own.accepted_by.clear();
+                    own.note_listing(state.version.term, is_store && state.rule.standbys().contains(&me));
                 }
             }
             SyncDecision::Accepted { to, version } if *to == me => self.count_acceptance(me, *version),

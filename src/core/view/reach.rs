@@ -2,7 +2,7 @@
 //! (G6). Each member judges itself and announces the result in its heartbeats, so that all members use the same value.
 
 use super::MemberView;
-use crate::{BootNanos, Change, Nanos, Plant, planted};
+use crate::{BootNanos, Nanos, Plant, planted};
 use core::cmp::Reverse;
 use pgfo_events::prelude::*;
 use pgfo_events::{
@@ -34,10 +34,6 @@ pub struct LocalReach {
 }
 
 impl LocalReach {
-    pub(super) fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-
     fn is_down(&self) -> bool {
         self.clients == ClientAccess::InterfaceDown
     }
@@ -128,12 +124,15 @@ impl MemberView {
             return Err(KeepsRole::Manual);
         }
         let clients = |m: MemberId| self.reach_of(m).map(|it| it.clients).unwrap_or_default();
-        let is_reachable = |m: &MemberId| clients(*m).can_serve() || planted(Plant::SwitchesToUnreachable);
+        let is_reachable = |m: &MemberId| {
+            if planted(Plant::SwitchesToUnreachable) {
+                return true;
+            }
+            clients(*m).can_serve()
+        };
         let standbys = self.settings.ids().filter(|m| self.primary() != Some(*m) && !self.has_left(*m));
         let able = standbys.clone().filter(|m| is_reachable(m) && self.may_replace_unreachable(*m).is_ok());
-        if self.applies(Change::PreferencesPrecedePosition)
-            && let Some(best) = self.forecast(able.map(|m| self.contender(m, None))).favorite()
-        {
+        if let Some(best) = self.forecast(able.map(|m| self.contender(m, None))).favorite() {
             return Ok(best);
         }
         let ranked = standbys.filter(is_reachable).map(|m| {

@@ -1,7 +1,7 @@
 //! E5: received WAL is not replayed WAL. This module tracks the local standby's replay.
 
 use super::MemberView;
-use crate::{BootNanos, Change, Nanos};
+use crate::{BootNanos, Nanos};
 use pgfo_events::{Answer, Lsn, MemberId};
 use serde::{Deserialize, Serialize};
 
@@ -21,11 +21,7 @@ pub struct Backlog {
 impl MemberView {
     pub(super) fn see_replay(&mut self, answer: &Answer) {
         let is_behind = |(received, replayed): &(Lsn, Lsn)| received > replayed && !answer.waits_for_wal;
-        let positions = answer
-            .received
-            .zip(answer.replayed)
-            .filter(is_behind)
-            .filter(|_| self.applies(Change::ReplayBacklogIsTracked));
+        let positions = answer.received.zip(answer.replayed).filter(is_behind);
         let (before, now) = (self.data.backlog, self.now);
         self.data.backlog = positions.map(|(received, replayed)| Backlog {
             replayed,

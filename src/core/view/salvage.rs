@@ -1,7 +1,7 @@
 //! E20: before a promotion that may lose commits, the standby copies the WAL of every source within reach.
 
 use super::MemberView;
-use crate::{BootNanos, Departure, Nanos, Plant, planted};
+use crate::{BootNanos, Departure, Nanos, Origin, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{Decision, Event, Lineage, Lsn, MemberId, Observation, SalvageOrder, SalvageReport, Term};
 use serde::{Deserialize, Serialize};
@@ -19,12 +19,6 @@ pub struct Salvage {
     is_on_newest: bool,
     /// Where that WAL has left this timeline again.
     fork: Option<Lsn>,
-}
-
-impl Salvage {
-    pub(super) fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
 }
 
 impl MemberView {
@@ -81,13 +75,18 @@ impl MemberView {
 
     /// Returns the timeline whose WAL this member offers. After a takeover, that may be one which the primary has left (O5).
     pub fn offered_lineage(&self) -> Option<Lineage> {
-        let is_left_behind = self.predates_takeover()
-            && matches!(
-                self.origin().departure(),
-                Departure { difference: Some(_), is_unelected: false, is_other_data: false }
-            );
-        let own =
-            self.lineage().filter(|_| (!self.diverged() || is_left_behind) && !self.is_unidentified())?;
+        if self.is_unidentified() {
+            return None;
+        }
+        let own = match self.origin() {
+            Origin::Announced(own) => own,
+            Origin::Diverged(Departure {
+                difference: Some(_),
+                is_unelected: false,
+                is_other_data: false,
+            }) if self.predates_takeover() => self.lineage()?,
+            Origin::Unknown | Origin::OwnPromotions { .. } | Origin::Diverged(_) => return None,
+        };
         Some(self.last_position().map_or(own, |it| it.lineage.max(own)))
     }
 

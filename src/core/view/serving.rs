@@ -2,7 +2,7 @@
 //! alive but does not serve has failed. If no other member can take over, it is stopped only for a restart that helps.
 
 use super::MemberView;
-use crate::{BootNanos, Change, Nanos, Plant, Transition, planted};
+use crate::{BootNanos, Nanos, Plant, Transition, planted};
 use pgfo_events::{
     Decision, Event, Heartbeat, MemberId, Observation, PrimaryFault, ProbeReport, Service, SessionFailure,
     SignOfLife, Unelectable,
@@ -72,7 +72,7 @@ impl MemberView {
     pub(super) fn see_own_service(&mut self, service: Service, allowed: Nanos) {
         let follows =
             self.leadership.tenure.is_none() && self.primary().is_some_and(|primary| primary != self.me());
-        if !follows || !self.applies(Change::StandbyServiceIsIgnored) {
+        if !follows {
             self.see_service(service, allowed);
         }
     }
@@ -119,14 +119,14 @@ impl MemberView {
         };
         // G3: the controller reports a shutdown that hangs, and the switchover expires if it reports nothing.
         let is_planned = |u: Unserved| {
-            u.service == Service::Refused(SignOfLife::ShuttingDown)
-                && self.is_stopping_for_switchover()
-                && self.applies(Change::SwitchoverShutdownMayLast)
+            u.service == Service::Refused(SignOfLife::ShuttingDown) && self.is_stopping_for_switchover()
         };
+        if planted(Plant::AliveIsServing) {
+            return false;
+        }
         self.own_unserved().is_some_and(|u| self.now >= u.ends() && !is_slow(u) && !is_planned(u))
             && self.leadership.tenure.is_some_and(|term| term == self.announced_term())
             && self.can_be_replaced()
-            && !planted(Plant::AliveIsServing)
     }
 
     /// Returns whether the other members would elect a new primary if the local instance stopped. That needs a standby that
@@ -167,7 +167,6 @@ impl MemberView {
     pub(super) fn fold_sessions(&mut self, event: &Event) {
         let (now, local) = (self.now, &mut self.local);
         match event {
-            _ if !self.revision.applies(Change::SessionFailuresAreTracked) => {}
             _ if local.runs == Some(false) => local.session_failure = None,
             Event::Observed(Observation::SessionChecked(failure)) => {
                 let since = local.session_failure.map_or(now, |(since, _)| since);

@@ -2,7 +2,7 @@
 //! a name, and no reason hides another.
 
 use super::{FAILED_PROMOTION_PAUSE_NANOS_MAX, FAILED_PROMOTION_RETRIES, MemberView, Promise};
-use crate::{Change, Nanos, Plant, Quorum, planted};
+use crate::{Nanos, Origin, Plant, Quorum, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{Ability, MemberId, ProcessIdentity, Refusal, Unelectable};
 
@@ -163,10 +163,14 @@ impl MemberView {
             return Err(Unelectable::LineageUnknown);
         }
         // Q13: the other members may not know the winner of that timeline, and would yield to this one.
-        let is_superseded = self.applies(Change::SupersededMemberReportsDivergence)
-            && self.lineage_on(answer.timeline).is_some_and(|own| self.history().is_superseded(own));
-        if is_superseded || self.is_left_behind() || self.diverged() && self.unannounced_promotion().is_none()
-        {
+        let is_superseded =
+            self.lineage_on(answer.timeline).is_some_and(|own| self.history().is_superseded(own));
+        let has_left = match self.origin() {
+            Origin::Unknown | Origin::Announced(_) => false,
+            Origin::OwnPromotions { .. } => self.unannounced_promotion().is_none(),
+            Origin::Diverged(_) => true,
+        };
+        if is_superseded || self.is_left_behind() || has_left {
             return Err(Unelectable::Diverged);
         }
         if self.promotion_failed_lately() {
@@ -214,12 +218,7 @@ impl MemberView {
     }
 
     pub(super) fn pause_after_failed_promotion(&self) -> u64 {
-        let pause = FAILED_PROMOTION_RETRIES * self.settings.retry_interval.0;
-        if self.applies(Change::FailedPromotionPauseIsBounded) {
-            pause.min(FAILED_PROMOTION_PAUSE_NANOS_MAX)
-        } else {
-            pause
-        }
+        (FAILED_PROMOTION_RETRIES * self.settings.retry_interval.0).min(FAILED_PROMOTION_PAUSE_NANOS_MAX)
     }
 
     pub(crate) fn promotion_failed_lately(&self) -> bool {

@@ -2,7 +2,6 @@
 
 use super::instances::{divergence_of, postgres_of};
 use super::{Adoption, MemberView};
-use crate::Change;
 use pgfo_events::loss::Count;
 use pgfo_events::{Announcement, MemberList, NoAdoption, Term, Verdict};
 
@@ -58,19 +57,16 @@ impl MemberView {
     pub(crate) fn is_overruled(&self) -> bool {
         let is_forced =
             |number: u32| number / Adoption::STEP > self.membership.roster.number / Adoption::STEP;
-        let peers = self
-            .settings
-            .others()
-            .filter(|m| self.applies(Change::ForcedListBlocksCandidacy) && !self.has_left(*m));
+        let peers = self.settings.others().filter(|m| !self.has_left(*m));
         peers.filter_map(|m| self.peer(m)?.heartbeat.as_ref()).any(|h| is_forced(h.roster_number))
     }
 
     /// O1, O4: returns whether a forced election has overtaken this member's valid lease. The member then fences at once, because
     /// its guard would do so later, perhaps after a rejoin.
-    pub(super) fn is_lease_overruled(&self, by: Term) -> bool {
+    pub(crate) fn is_lease_overruled(&self, by: Term) -> bool {
         let step = u64::from(Adoption::STEP);
         let is_forced = self.leadership.tenure.is_some_and(|own| own.0 / step < by.0 / step);
-        self.applies(Change::ForcedElectionEndsLease) && is_forced && self.leases() && self.lease_is_valid()
+        is_forced && self.leases() && self.lease_is_valid()
     }
 
     /// O5: returns whether the votes have returned to the location that a takeover had replaced, and it has no primary yet.
@@ -81,8 +77,7 @@ impl MemberView {
     /// O5: returns whether a winner belongs to the takeover that the primary's voters are abandoning. A member that has missed the
     /// abandonment may still report it, which would fence the primary.
     pub(crate) fn abandons_winner(&self, winner: &Announcement) -> bool {
-        self.applies(Change::AbandonedWinnerIsDeferred)
-            && self.announced_term() < winner.term
+        self.announced_term() < winner.term
             && winner.term < self.takeover_term()
             && self.is_passive(winner.primary)
             && self.primary().is_some_and(|primary| !self.is_passive(primary))
@@ -98,19 +93,16 @@ impl MemberView {
 
     /// O5: returns whether the primary has kept its timeline although this term opened a later one.
     pub(crate) fn is_abandoned(&self, opened: Term) -> bool {
-        self.applies(Change::TakeoverCanBeAbandoned)
-            && opened < self.takeover_term()
+        opened < self.takeover_term()
             && self.announced().is_some_and(|it| it.lineage.opened < opened && self.takeover_term() < it.term)
     }
 
     /// O5: returns whether no primary has written the timeline of the local data since the last takeover.
     pub(super) fn predates_takeover(&self) -> bool {
         let since = self.takeover_term();
-        self.applies(Change::TakeoverCanBeAbandoned)
-            && self.lineage().is_some_and(|own| {
-                own.opened < since
-                    && !self.winners.history.iter().any(|it| it.term > since && it.lineage == own)
-            })
+        self.lineage().is_some_and(|own| {
+            own.opened < since && !self.winners.history.iter().any(|it| it.term > since && it.lineage == own)
+        })
     }
 
     /// O5: returns whether the data is on the timeline of a winner of which the takeover did not know. The other members cannot tell
@@ -132,8 +124,7 @@ impl MemberView {
                 && divergence_of(self, writer).is_none();
             !follows && !self.has_left(writer)
         };
-        self.applies(Change::TakeoverCanBeAbandoned)
-            && (self.is_passive(self.me()) || self.is_overruled() || self.is_abandoning())
+        (self.is_passive(self.me()) || self.is_overruled() || self.is_abandoning())
             && self.history().shared_with_newest(end) != Some(end)
             && self.winners.history.iter().rfind(|it| it.lineage == end.lineage).is_some_and(|it| {
                 takeover_of(it.term) < takeover_of(newest.lineage.opened)
@@ -146,14 +137,13 @@ impl MemberView {
     pub(super) fn close_abandoned_losses(&mut self) {
         for at in 0..self.winners.losses.len() {
             let loss = self.winners.losses[at];
-            let is_promoted_again = self.applies(Change::TakeoverCanBeAbandoned)
-                && self.announced().is_some_and(|it| {
-                    it.primary == loss.member
-                        && takeover_of(loss.term) < takeover_of(it.term)
-                        && it.fork().is_some_and(|(parent, at)| {
-                            parent.opened < loss.term && at.bytes_since(loss.fork) >= loss.bytes
-                        })
-                });
+            let is_promoted_again = self.announced().is_some_and(|it| {
+                it.primary == loss.member
+                    && takeover_of(loss.term) < takeover_of(it.term)
+                    && it.fork().is_some_and(|(parent, at)| {
+                        parent.opened < loss.term && at.bytes_since(loss.fork) >= loss.bytes
+                    })
+            });
             let is_void = loss.count == Count::Uncounted
                 && (self.is_abandoned(loss.term) || is_promoted_again)
                 || self.is_abandoning() && takeover_of(loss.term) == takeover_of(self.announced_term());

@@ -2,7 +2,7 @@
 
 use super::{CastOn, Voter};
 use crate::choice::{Bid, Stake};
-use crate::{Change, Freeze, Plant, planted};
+use crate::{Freeze, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     CandidacyKind, Decision, Event, FreezeOutcome, Lineage, Lsn, MemberId, Position, Refusal, Verdict,
@@ -66,7 +66,7 @@ impl Voter {
         let waived = |why: &Refusal| match why {
             Refusal::Paused => self.ends_pause(from, ask.kind),
             // I2: the operator has verified what the primary's daemon cannot.
-            Refusal::PostgresNotShown { .. } => ask.kind == CandidacyKind::OperatorConfirmed,
+            Refusal::PostgresNotShown { .. } => self.is_confirmed(from, ask.kind),
             _ => false,
         };
         if let Some(why) = self.refuses_term(from, ask.ask.term, ask.ask.roster_number, waived) {
@@ -93,7 +93,12 @@ impl Voter {
         let alone = planted(Plant::NamedWhilePaused);
         let itself = matches!(kind, CandidacyKind::Incumbent | CandidacyKind::NewHistory)
             && self.view.pauses.paused.is_some_and(|p| p.primary == candidate);
-        kind == CandidacyKind::OperatorConfirmed || alone && kind.is_by_name() || itself
+        self.is_confirmed(candidate, kind) || alone && kind.is_by_name() || itself
+    }
+
+    /// O6: returns whether a candidacy carries the operator's confirmation that the newest primary is gone.
+    fn is_confirmed(&self, candidate: MemberId, kind: CandidacyKind) -> bool {
+        kind == CandidacyKind::OperatorConfirmed && !self.view.has_missed_primary(candidate)
     }
 
     /// The reply was lost, so the same vote is repeated, with the loss that it recorded (E7). It is not repeated if the promise
@@ -162,8 +167,7 @@ impl Voter {
             return Ballot::Refuse(Refusal::SeesPrimary(view.primary_status.verdict));
         }
         let Some(position) = ask.position else { return Ballot::Refuse(Refusal::Unsettled) };
-        let is_same_state = view.applies(Change::VoterRepeatsProof)
-            && ask.extensions.sync_version == view.quorum_commit.version();
+        let is_same_state = ask.extensions.sync_version == view.quorum_commit.version();
         let proof = if is_same_state { ask.extensions.proof.as_deref() } else { None };
         let bid = Bid {
             position,
@@ -243,7 +247,7 @@ impl Voter {
     fn disproving_position(&self, candidate: MemberId, position: Position) -> Option<Position> {
         let (view, history) = (&self.view, self.view.history());
         let state = history.state.filter(|state| state.primary == candidate)?;
-        if !view.applies(Change::StoppedCopyDisprovesPrimary) || view.diverged() {
+        if view.diverged() {
             return None;
         }
         let mut had = [view.last_position(), view.durable_position()].into_iter().flatten();

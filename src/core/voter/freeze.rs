@@ -3,7 +3,7 @@
 
 use super::Voter;
 use super::grants::left;
-use crate::{Change, Plant, planted};
+use crate::{Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{Decision, Event, FreezeOutcome, MemberId, Position, Refusal, Term};
 
@@ -48,17 +48,15 @@ impl Voter {
     /// only as long as the stream may, and only while the source is alive.
     pub(super) fn goes_on_streaming(&self, candidate: MemberId) -> Option<Refusal> {
         let view = &self.view;
-        let is_store = |source: MemberId| {
-            view.applies(Change::FetchFromStoreIsProtected) && view.settings.is_witness(source)
-        };
         let lives = |source: &MemberId| {
-            view.heartbeat(*source).is_some_and(|h| is_store(*source) || h.postgres.is_some_and(|p| p.alive))
+            view.heartbeat(*source)
+                .is_some_and(|h| view.settings.is_witness(*source) || h.postgres.is_some_and(|p| p.alive))
         };
         self.caught_up_from.filter(|source| self.catching_up && lives(source))?;
         let (me, own) = (view.me(), view.rough_position()?);
         let heard = view.peer(candidate)?.heartbeat.as_ref()?;
         // A winner that failed to serve is often on a later timeline.
-        if view.applies(Change::FailedWinnerRanksLast) && view.failed_in(candidate) > view.failed_in(me) {
+        if view.failed_in(candidate) > view.failed_in(me) {
             return Some(Refusal::CatchingUp);
         }
         let postgres = heard.postgres.filter(|p| p.timeline == Some(own.lineage.timeline))?;

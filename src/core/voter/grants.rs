@@ -2,7 +2,7 @@
 //! in a term (E6). This module does not change the voter's state.
 
 use super::Voter;
-use crate::{BootNanos, Change, Plant, Vote, planted};
+use crate::{BootNanos, Plant, Vote, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{Decision, Event, LeaseAsk, MemberId, Refusal, Term};
 
@@ -114,8 +114,7 @@ impl Voter {
             && view.primary_status.verdict.is_down()
             && view.quorum_holds_down()
             // D5: without a successor, the end of the lease would only cut off the clients that still reach the primary.
-            && (!view.applies(Change::LeaseContinuesWithoutSuccessor)
-                || view.holders_of_down().contains(&from)
+            && (view.holders_of_down().contains(&from)
                 || view.settings.ids().any(|m| view.could_be_adopted(m)))
         {
             let holders = u8::try_from(view.holders_of_down().len()).unwrap_or(u8::MAX);

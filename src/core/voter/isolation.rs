@@ -1,9 +1,7 @@
-//! Detects a rolled-back log that has grown past its former end while no peer was connected (M7).
-//!
-//! A peer remembers the last flushed position that it received. A position that this log passed in isolation was never sent, so
-//! a peer that remembers such a position received it from the log as it was before a rollback.
+//! The last period without a connected peer, as release 0.6.0 tracks it (M7). Its positions stay valid, and `view/unsent.rs` tracks
+//! the later periods.
 
-use crate::{Change, MemberView, Plant, Revision, planted};
+use crate::MemberView;
 use pgfo_events::{Event, Observation, Record};
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
@@ -28,7 +26,7 @@ impl Isolation {
     /// Returns the state after `record`, which `view` already contains.
     pub(super) fn after(before: Option<Self>, view: &MemberView, record: &Record) -> Option<Self> {
         // A role that failed may have missed a connection.
-        if !view.applies(Change::RollbackInIsolationIsDetected) || view.health.role_failures.is_some() {
+        if view.health.role_failures.is_some() {
             return None;
         }
         let begun = Self {
@@ -57,24 +55,19 @@ impl Isolation {
                 }))
             }
             // The records of a start alone can pass the position that the peers remember.
-            Event::Observed(Observation::HeartbeatDue { .. })
-                if view.applies(Change::FirstFlushShowsRollback) =>
-            {
-                before.map(|period| {
-                    let is_first = period.last == period.from && !planted(Plant::FirstFlushHidesRollback);
-                    Self { last: if is_first { view.flushed } else { period.last }, ..period }
-                })
-            }
+            Event::Observed(Observation::HeartbeatDue { .. }) => before.map(|period| {
+                let is_first = period.last == period.from;
+                Self { last: if is_first { view.flushed } else { period.last }, ..period }
+            }),
             _ => before,
         }
     }
 
     /// Returns whether the log passed `position` during this period.
-    pub(super) fn contains(self, position: Seq, revision: Revision) -> bool {
+    pub(super) fn contains(self, position: Seq) -> bool {
         let within = |(from, until): (Seq, Seq)| from < position && position < until;
         // No heartbeat carries a position that lies between those of two consecutive heartbeats.
-        let is_skipped =
-            revision.applies(Change::SkippedPositionShowsRollback) && within((self.until, self.last));
+        let is_skipped = within((self.until, self.last));
         within((self.from, self.until)) || is_skipped || self.earlier.is_some_and(within)
     }
 }

@@ -1,7 +1,7 @@
 //! Pauses: no votes are cast while a primary's daemon is away, and no pause outlasts its reason (M3).
 
 use super::Voter;
-use crate::{Change, Plant, planted};
+use crate::{Plant, planted};
 use alloc::sync::Arc;
 use pgfo_events::prelude::*;
 use pgfo_events::{Decision, Event, MemberId, PauseId, PlannedPause, Term, Verdict};
@@ -85,7 +85,6 @@ impl Voter {
         // M5: a member that knows only the plan has missed the one message about its end.
         if let (Some(over), Some(planned), None) =
             (over, &self.view.pauses.planned_pause, self.view.pauses.paused)
-            && self.view.applies(Change::MissedEndOfPauseIsLearned)
             && planned.pause <= over
             && ![from, self.view.me()].contains(&over.primary)
         {

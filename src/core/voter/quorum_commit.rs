@@ -2,7 +2,7 @@
 //! state (Q3). This module does not change the voter's state.
 
 use super::Voter;
-use crate::{Change, Plant, planted};
+use crate::{Plant, planted};
 use alloc::sync::Arc;
 use pgfo_events::prelude::*;
 use pgfo_events::{
@@ -64,10 +64,7 @@ impl Voter {
         if let Some(freeze) = freeze.filter(|_| view.sync_state().is_some()) {
             // Q5: a store whose position proves nothing may still have WAL that the candidate lacks.
             let stored = view.quorum_commit.store.as_ref().and_then(|store| store.range).map(|(_, end)| end);
-            if view.applies(Change::DoubtedStoreOffersWal)
-                && stored.is_some()
-                && view.sync_position(term).is_none()
-            {
+            if stored.is_some() && view.sync_position(term).is_none() {
                 out.push(self.report(freeze.candidate, freeze.nonce, term, stored));
             }
             out.push(self.sync_position_for(freeze.candidate, term, freeze.nonce));

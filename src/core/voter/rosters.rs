@@ -2,7 +2,7 @@
 //! not change the voter's state.
 
 use super::Voter;
-use crate::{Change, Plant, planted};
+use crate::{Plant, planted};
 use alloc::sync::Arc;
 use pgfo_events::prelude::*;
 use pgfo_events::{Decision, Event, ListedRoster, MemberId, Roster};
@@ -27,8 +27,7 @@ impl Voter {
         let view = &self.view;
         let stays = view.membership.listed.as_ref().is_some_and(|own| own.list == listed.list);
         // O5: an abandonment skips editions, and changes no voter.
-        let abandons = view.applies(Change::TakeoverCanBeAbandoned)
-            && listed.list.extensions.takeover > view.takeover_term()
+        let abandons = listed.list.extensions.takeover > view.takeover_term()
             && listed.list.settings() == view.settings.members
             && view.listed_before().is_empty();
         let follows = stays
@@ -47,8 +46,7 @@ impl Voter {
     fn report_taken_number(&self, from: MemberId, proposed: &Roster, out: &mut Vec<Event>) {
         let view = &self.view;
         let Some(number) = view.membership.roster_agreed.as_ref().map(|agreed| agreed.number) else { return };
-        if view.applies(Change::TakenRosterNumberIsReported)
-            && from != view.me()
+        if from != view.me()
             && view.primary() == Some(from)
             && number > proposed.number.max(view.membership.roster.number)
         {

@@ -180,7 +180,7 @@ impl SyncWatch {
         let faults = primary.map(|primary| with_primary(view, primary, &[])).unwrap_or_default();
         let mut found: Vec<Heading> = faults.iter().filter_map(|fault| fault.heading()).collect();
         found.retain(|heading| *heading != Heading::GuaranteeAtRisk);
-        let is_managed = own.state.is_some() && !view.settings.is_shadow() && !view.is_unidentified();
+        let is_managed = own.state.is_some() && !view.is_unidentified();
         let is_unset = is_managed && has_wrong_setting(view, me, own.applied());
         let report = own.setting.report.as_ref().filter(|it| !it.in_recovery && view.sync_state().is_some());
         let duplicates =

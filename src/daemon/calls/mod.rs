@@ -10,7 +10,7 @@ use pgfo_actors::Envelope;
 use pgfo_api::call::{Access, Call, CallError};
 use pgfo_api::sync::ReadSnapshot;
 use pgfo_core::MemberView;
-use pgfo_events::{Capability, MemberId};
+use pgfo_events::MemberId;
 use pgfo_peer::{CALL_FRAME_BYTES, CallFrame, PeerHandle, SendOutcome};
 use pgfo_system::control::ControlError;
 use serde::{Deserialize, Serialize};
@@ -225,6 +225,9 @@ impl Calls {
     async fn perform(&self, from: MemberId, request: Request) -> Replied {
         let handler = self.0.handlers.borrow().get(request.name.as_str()).cloned();
         let (access, handler) = handler.ok_or(CallError::Unsupported)?;
+        if self.0.view.borrow().settings.is_shadow() {
+            crate::shadow::admit_call(&request.name, access).map_err(CallError::Refused)?;
+        }
         if from != self.0.me {
             let caller = (self.name_of(from), self.is_other_witness(from));
             permission::admit(&request.name, access, &request.body, caller, &self.0.logger)
@@ -239,9 +242,6 @@ impl Calls {
         for frame in split(id, is_reply, body) {
             let mut yields = 0..YIELDS_MAX;
             loop {
-                if !self.0.peers.capabilities(to).has(Capability::Calls) {
-                    return Err(CallError::Unsupported);
-                }
                 match self.0.peers.send_call(to, &frame) {
                     SendOutcome::Queued => break,
                     SendOutcome::QueueFull if yields.next().is_some() => tokio::task::yield_now().await,

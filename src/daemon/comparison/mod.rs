@@ -187,11 +187,6 @@ impl Comparer {
                 *known = Known { description: report.host.get().cloned(), failing_since: None };
                 return (known.description.clone(), None);
             }
-            // A rolling upgrade must stay healthy.
-            Err(CallError::Unsupported) => {
-                *known = Known::default();
-                return (None, Some((Severity::Hint, "it runs an earlier release of pgfo".to_owned())));
-            }
             Err(CallError::Refused(why)) => (why.code == TEMPORARY, why.message),
             Err(why) => (true, why.to_string()),
         };

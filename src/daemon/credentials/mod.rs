@@ -393,7 +393,7 @@ impl Credentials {
         Ok(CredentialState {
             keys: self.parts.peers.keys().borrow().clone(),
             authorities: self.parts.peers.tls().map(|tls| tls.authorities().to_vec()).unwrap_or_default(),
-            accepted_authorities: Some(Vec::from_iter(accepted)),
+            accepted_authorities: Vec::from_iter(accepted),
             tls_files,
             password_files,
             password_generation: self.generation.get(),

@@ -245,9 +245,6 @@ impl Roles {
         let differs = |password: &&String| !found.is_some_and(|it| verifier::accepts(&it.verifier, password));
         if let Some(password) = wanted.password.as_ref().filter(differs) {
             script.push(role::set_password(name, password));
-            // The daemon of an earlier release recognizes the password by this comment.
-            let comment = format!("COMMENT ON ROLE \"{name}\" IS '{}';", role::comment_for(password));
-            script.extend(is_witness.then_some(comment));
         }
         // A transaction of the role can lock the role's own row.
         if is_witness && !script.is_empty() {

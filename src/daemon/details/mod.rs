@@ -50,7 +50,7 @@ impl Collector {
     fn is_wanted(&self) -> bool {
         let (view, config) = (self.view.borrow(), self.config.borrow());
         let has_http = |member| self.details_of(member).is_some_and(|it| it.http_url.is_some());
-        config.http.is_some() && !config.shadow
+        config.http.is_some()
             || view.settings.others().any(|member| !view.has_left(member) && has_http(member))
     }
 
@@ -58,9 +58,6 @@ impl Collector {
         let postgres = self.config.borrow().postgres.clone();
         let (mut connection, mut failures): (Option<Connection>, u32) = (None, 0);
         while self.is_wanted() {
-            for member in self.view.borrow().settings.others() {
-                actix::spawn(self.reports.clone().fetch_older_details(member));
-            }
             // The connection is closed while the probes fail, because a smart shutdown waits for every session.
             let answering = postgres.as_ref().filter(|_| answers(&self.view.borrow()));
             let kept = connection.take().filter(|kept| answering.is_some() && !kept.is_closed());
@@ -156,7 +153,7 @@ impl Collector {
         let listed = config.membership.members().get(usize::from(member.0))?;
         let address = server_address(listed);
         let standby = Standby {
-            // A member of an earlier release does not report its name, which is usually that of the member.
+            // A standby that has not reported its name usually streams under that of the member.
             application_name: server
                 .as_ref()
                 .and_then(|it| it.application_name.as_deref())

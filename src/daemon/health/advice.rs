@@ -36,8 +36,15 @@ pub(super) fn advising(
     heading: Heading,
     what: impl Fn(&str) -> String,
 ) -> HealthFault {
-    let words = Words { view, config, members: &[], advice: remedy.advice.as_ref() };
-    HealthFault { remedy: as_data(view, remedy), ..HealthFault::new(heading, what(&words.command())) }
+    HealthFault {
+        remedy: as_data(view, remedy),
+        ..HealthFault::new(heading, what(&command(view, config, remedy)))
+    }
+}
+
+/// Returns the advised command, with its host, its conditions and what prevents it now.
+pub(super) fn command(view: &MemberView, config: &Config, remedy: &Remedy) -> String {
+    Words { view, config, members: &[], advice: remedy.advice.as_ref() }.command()
 }
 
 fn as_data(view: &MemberView, remedy: &Remedy) -> Option<RemedyCommand> {
@@ -67,7 +74,7 @@ fn precondition(view: &MemberView, advice: &Advice) -> Option<String> {
         Action::Resume { is_primary_gone } => (is_primary_gone, None),
         _ => (false, None),
     };
-    let gone = is_primary_gone.then(|| "no process of the paused primary remains".to_owned());
+    let gone = is_primary_gone.then(|| "no process of the former primary remains".to_owned());
     let compared = adopted.filter(|_| advice.is_unverified).map(|member| {
         let name = view.settings.name(member);
         format!("you have checked that {name} has the latest commits, because the event logs do not explain every timeline")
@@ -135,6 +142,11 @@ impl Words<'_> {
             Problem::LogsLost => no_failover(format!(
                 "no standby can take over: most event logs were lost or restored from snapshots, and their members cannot \
                  vote; start PostgreSQL on all members, and run {command} for the one with the most WAL"
+            )),
+            Problem::UnidentifiedPrimary(primary) => no_failover(format!(
+                "no standby takes over, because {0} was last heard as unidentified, and may still accept writes; repair {0}, or run \
+                 {command}",
+                self.name(primary)
             )),
             Problem::TooFewVoters(able) => no_failover(format!(
                 "no standby can take over: only {able} of {} voters can vote, and {} are needed; start the daemons of the other members",

@@ -30,7 +30,7 @@ impl Unrunnable {
     }
 }
 
-/// Returns the name and the ID of this process's user. The name is a guess if /etc/passwd does not list the user.
+/// Returns the name and the ID of this process's user. The name is a guess if the system does not list the user.
 fn user() -> String {
     format!("{} (ID {})", Environment::of_process().os_user(), rustix::process::geteuid())
 }

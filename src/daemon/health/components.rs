@@ -162,21 +162,18 @@ impl OwnParts {
     }
 }
 
-/// Starts the check of the systemd units that start PostgreSQL (L11). A witness, a shadow, a member without fencing and a host
+/// Starts the check of the systemd units that start PostgreSQL (L11). A witness, a member without fencing and a host
 /// without systemd need none.
 pub(crate) fn check_units(config: &Config, path: &Path, findings: &Findings) -> anyhow::Result<()> {
-    let is_fenced = !config.shadow && config.fencing.mode != FencingMode::Off;
-    match config.postgres.as_ref().filter(|_| is_fenced && systemd::is_there()) {
-        Some(postgres) => monitor::spawn(Units::of(postgres, path), findings.clone()),
-        None => Ok(()),
+    let Some(postgres) = &config.postgres else { return Ok(()) };
+    if config.fencing.mode == FencingMode::Off || !systemd::is_there() {
+        return Ok(());
     }
+    monitor::spawn(Units::of(postgres, path), findings.clone())
 }
 
 /// Returns a finding if no guard would stop the local PostgreSQL should the daemon fail.
 pub(crate) fn unguarded(seen: &GuardSeen, config: &Config) -> Option<Finding> {
-    if config.shadow {
-        return None;
-    }
     let what = format!("unguarded: {}", seen.trouble()?);
     // systemd sets this variable for the processes that it starts.
     let managed = std::env::var_os("INVOCATION_ID").is_some();

@@ -32,7 +32,7 @@ pub(crate) fn other_list(view: &MemberView, config: &Config, peers: &Peers) -> O
         return None;
     }
     let own = known(&config.membership).now;
-    view.settings
-        .others()
-        .find(|other| peers.says(*other, |hello| hello.members().is_some_and(|theirs| theirs.now != own)))
+    view.settings.others().find(|other| {
+        peers.says(*other, |hello| hello.extensions.members.is_some_and(|theirs| theirs.now != own))
+    })
 }

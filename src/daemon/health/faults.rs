@@ -87,7 +87,7 @@ pub(crate) fn faults(
     found.extend(primary.and_then(|it| super::sites::only_passive_standbys(view, it)));
     found.extend(obstacles);
     found.extend(unserved(view).map(|why| HealthFault::new(Heading::PrimaryNotServing, why)));
-    found.extend(super::vip::faults(view, primary));
+    found.extend(super::vip::faults(view, config, facts, primary));
     let of_sync = primary.filter(|_| !is_apart).map(|it| with_primary(view, it, &inputs.sync.excluded));
     let (waits, of_sync): (Vec<HealthFault>, Vec<HealthFault>) =
         of_sync.into_iter().flatten().partition(|fault| fault.heading() == Some(Heading::CommitsWait));
@@ -131,7 +131,7 @@ pub(crate) fn faults(
         !view.has_left(*id) && (m.votes || !view.is_awaited(*id) || view.reaches(*id))
     };
     found.extend(view.settings.ids().zip(members).filter(is_expected).flat_map(of_member));
-    found.extend(super::expected::faults(view, inputs));
+    found.extend(super::expected::faults(view, config, facts, inputs));
     found.extend(of_sync);
     found.extend(super::disturbances::faults(view, primary));
     found.extend(super::losses::faults(view));
@@ -340,10 +340,7 @@ fn rejoin(
 
 /// Describes a defect of a non-voting member. For a voting member, the fault "cannot vote" reports the same defect.
 fn not_promoted(view: &MemberView, member: MemberId) -> Option<String> {
-    let electable = match member == view.me() {
-        true => view.electable(),
-        false => view.heartbeat(member)?.electable,
-    };
+    let electable = if member == view.me() { view.electable() } else { view.heartbeat(member)?.electable };
     let why = electable.err().filter(|why| {
         matches!(why, Unelectable::LogStalled | Unelectable::Quarantined | Unelectable::NotRegistered)
     })?;

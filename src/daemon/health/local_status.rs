@@ -19,8 +19,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long after a change of the member list a daemon of an earlier release may restart.
-const RESTARTS_WITHIN: Duration = Duration::from_secs(10);
+/// How long after a change of the member list the log of a new member may be registered.
+const REGISTERED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The information that the status adds to the view.
 #[derive(Debug, Default)]
@@ -86,11 +86,11 @@ pub(crate) struct StatusInputs {
 
 impl StatusInputs {
     /// Returns whether a member only waits out the lease (L4) after a change of the member list, because its log was
-    /// registered or its earlier release restarted the daemon. That is no fault: it ends by itself, and a failover has to wait for the same lease.
+    /// registered. That is no fault: it ends by itself, and a failover has to wait for the same lease.
     pub(crate) fn is_settling(&self, view: &MemberView, member: MemberId) -> bool {
         let ability =
             if member == view.me() { Some(view.ability()) } else { view.heartbeat(member).map(|h| h.able) };
-        let window = Duration::from_nanos(view.settings.lease_duration.0) + RESTARTS_WITHIN;
+        let window = Duration::from_nanos(view.settings.lease_duration.0) + REGISTERED_WITHIN;
         matches!(ability, Some(Err(Refusal::SilentAfterRestart { .. })))
             && self.members_changed.is_some_and(|age| age < window)
     }

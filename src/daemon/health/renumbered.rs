@@ -32,10 +32,8 @@ fn names_of(settings: &Settings) -> Vec<String> {
 }
 
 fn reported_names(control: &Path) -> Option<Vec<String>> {
-    let reported = |request| Client::connect(control).ok()?.call(request).ok();
-    // Removed members keep their numbers. A daemon of the previous release has no removed members, so its status is
-    // sufficient.
-    let reported = reported(&Request::Members).or_else(|| reported(&Request::Status))?;
+    // Removed members keep their numbers, and the status omits them.
+    let reported = Client::connect(control).ok()?.call(&Request::Members).ok()?;
     reported["members"].as_array()?.iter().map(|member| Some(member["name"].as_str()?.to_owned())).collect()
 }
 

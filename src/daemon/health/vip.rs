@@ -1,9 +1,11 @@
 //! The checks of the virtual address that need facts about other members. `pgfo vip` checks everything else.
 
+use super::advice;
 use pgfo_api::status::HealthFault;
 use pgfo_config::Config;
 use pgfo_core::{KeepsRole, MemberView};
 use pgfo_events::{ClientAccess, MemberId, Verdict};
+use pgfo_operator::{Action, Facts, Remedy};
 use pgfo_set_up::network::server_of;
 use pgfo_story::no_switchover;
 use pgfo_system::finding::{Check, Finding};
@@ -23,14 +25,19 @@ pub(crate) fn should_be_held_by_other(view: &MemberView, config: &Config) -> boo
 }
 
 /// G6: reports a primary that clients cannot reach, and a former primary that has switched over for that reason.
-pub(super) fn faults(view: &MemberView, primary: Option<MemberId>) -> Vec<HealthFault> {
+pub(super) fn faults(
+    view: &MemberView,
+    config: &Config,
+    facts: &Facts,
+    primary: Option<MemberId>,
+) -> Vec<HealthFault> {
     let fault = |member: MemberId| {
         let reach = view.reach_of(member).filter(|it| it.clients == ClientAccess::InterfaceDown)?;
         let name = view.settings.name(member);
         if primary == Some(member) {
             let what = format!(
                 "clients cannot reach the primary {name}, because the interface of its virtual address is down; {}",
-                outlook(view)
+                outlook(view, config, facts)
             );
             return Some(HealthFault::new(Heading::PrimaryNotServing, what));
         }
@@ -44,7 +51,8 @@ pub(super) fn faults(view: &MemberView, primary: Option<MemberId>) -> Vec<Health
 }
 
 /// Returns what happens to a primary that clients cannot reach.
-fn outlook(view: &MemberView) -> String {
+fn outlook(view: &MemberView, config: &Config, facts: &Facts) -> String {
+    let switchover = |to| Remedy::run(view, facts, Action::SwitchOver(to));
     let name = |member| view.settings.name(member);
     if let Some(to) = view.successor() {
         return format!("it is switching over to {}", name(to));
@@ -60,7 +68,16 @@ fn outlook(view: &MemberView) -> String {
             );
         }
         Err(KeepsRole::Paused) => ("the cluster is paused".to_owned(), "run `pgfo resume`"),
-        Err(KeepsRole::Manual) => ("failover is not automatic".to_owned(), "run `pgfo switchover`"),
+        Err(KeepsRole::Manual) => {
+            // Without a name, the command chooses no standby whose own failover.mode is manual.
+            let mut choices = [None].into_iter().chain(view.settings.ids().map(Some)).map(switchover);
+            let remedy =
+                choices.find(|remedy| remedy.command().is_some()).unwrap_or_else(|| switchover(None));
+            (
+                "failover is not automatic".to_owned(),
+                &*format!("run {}", advice::command(view, config, &remedy)),
+            )
+        }
         Err(KeepsRole::NoneReachable) => (
             "no standby can serve the address either".to_owned(),
             "connect clients to the primary's own address",
@@ -69,6 +86,11 @@ fn outlook(view: &MemberView) -> String {
             format!("the other members cannot connect to PostgreSQL on {}", name(member)),
             "correct those connections",
         ),
+        Err(KeepsRole::Forbidden(why))
+            if view.settings.ids().all(|member| switchover(Some(member)).command().is_none()) =>
+        {
+            (no_switchover(&view.settings, &why), "correct that")
+        }
         Err(KeepsRole::Forbidden(why)) => {
             (no_switchover(&view.settings, &why), "name a successor with `pgfo switchover --to`")
         }

@@ -3,7 +3,7 @@
 use pgfo_core::Nanos;
 use pgfo_events::HookEnd;
 use pgfo_system::blocking::blocking;
-use pgfo_system::os::ProcessStat;
+use pgfo_system::proc;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, waitpid};
@@ -52,7 +52,7 @@ pub(super) struct Leader {
 
 impl Leader {
     fn of(pid: i32) -> Option<Self> {
-        Some(Self { pid, started: ProcessStat::read(pid).ok()??.start_ticks })
+        Some(Self { pid, started: proc::stat(pid).ok()??.starttime })
     }
 
     /// Kills the group of a hook that the previous daemon left running. This function blocks.
@@ -204,7 +204,7 @@ mod tests {
     }
 
     async fn await_exit(pid: &str) {
-        let runs = || ProcessStat::read(pid).unwrap().is_some_and(|stat| !stat.is_dead());
+        let runs = || proc::live_stat(pid).unwrap().is_some();
         let exited = async {
             while runs() {
                 tokio::time::sleep(POLL_INTERVAL).await;

@@ -122,7 +122,7 @@ fn parts(log: &EventLog<Event>, incident: ReadIncident) -> anyhow::Result<Vec<St
 }
 
 fn newest_checkpoint(log: &EventLog<Event>) -> anyhow::Result<Option<Checkpoint>> {
-    Ok(log.checkpoints().map_err(anyhow::Error::msg)?.into_iter().next())
+    Ok(log.idle_checkpoint()?)
 }
 
 fn files(log: &EventLog<Event>) -> anyhow::Result<Vec<IncidentFile>> {

@@ -4,7 +4,6 @@
 pub(crate) mod fetch;
 pub(crate) mod host;
 pub(crate) mod incident;
-pub(crate) mod older;
 pub(crate) mod refresh;
 
 use crate::calls::Calls;
@@ -163,15 +162,13 @@ struct Inner {
     own_changed: watch::Sender<()>,
     /// What each member has received on its current connection. The lock keeps the deliveries in order.
     sent: RefCell<BTreeMap<MemberId, Rc<Mutex<MemberReport>>>>,
-    /// Whether the release of each member lacked reports at the last delivery.
-    older: RefCell<BTreeMap<MemberId, bool>>,
 }
 
 impl Reports {
     /// Creates the reports, and accepts those of the other members.
     pub(crate) fn new(me: MemberId, calls: &Calls) -> Self {
-        let (all, own_changed, sent, older) = Default::default();
-        let this = Self(Rc::new(Inner { me, calls: calls.clone(), all, own_changed, sent, older }));
+        let (all, own_changed, sent) = Default::default();
+        let this = Self(Rc::new(Inner { me, calls: calls.clone(), all, own_changed, sent }));
         let reports = this.clone();
         calls.serve(move |from, Share(changes)| {
             reports.edit(from, |report| report.merge(changes));
@@ -226,9 +223,7 @@ impl Reports {
             if self.0.calls.is_other_witness(member) {
                 changes.conceal();
             }
-            let reply = self.0.calls.ask(member, &Share(changes), DELIVERY_TIMEOUT).await;
-            self.0.older.borrow_mut().insert(member, reply == Err(CallError::Unsupported));
-            reply?;
+            self.0.calls.ask(member, &Share(changes), DELIVERY_TIMEOUT).await?;
             *sent = own;
         }
         Ok(())

@@ -44,12 +44,7 @@ impl Reports {
         sections: Refresh,
         within: Duration,
     ) -> Result<MemberReport, CallError> {
-        match (self.0.calls.ask(member, &sections, within).await, sections) {
-            (Err(CallError::Unsupported), Refresh::Host { age_max }) => {
-                self.fetch_older_description(member, age_max, within).await?;
-            }
-            (reply, _) => reply?,
-        }
+        self.0.calls.ask(member, &sections, within).await?;
         Ok(self.of(member))
     }
 }

@@ -15,7 +15,7 @@ use pgfo_api::requests::{Primary, Receipt};
 use pgfo_config::Config;
 use pgfo_core::MemberView;
 use pgfo_core::instances::postgres_of;
-use pgfo_events::{MemberId, OperatorRequest};
+use pgfo_events::{MemberId, OperatorRequest, Term};
 use pgfo_operator::members::has_other_data;
 use pgfo_operator::{Action, Answers, Checked, Facts, Query, Refusal, check};
 use pgfo_system::control::{Adoption, ControlError};
@@ -30,6 +30,7 @@ pub(super) async fn adopt(
     calls: &Calls,
 ) -> Result<Prepared, ControlError> {
     let member = config.membership.id_of(&asked.name).ok_or_else(|| unknown(&asked.name, config))?;
+    require_no_rival(asked, member, view)?;
     if asked.is_forced() && member == view.me() {
         if forced_adoption::adopted(asked, view, config)?.is_some() {
             return Ok(already_primary(asked, view));
@@ -63,9 +64,7 @@ pub(super) async fn adopt(
                     Some(Arc::new(view.list_request(in_force(view, config), config.membership_digest())));
             }
             Ok(Checked::Request(requests)) => break requests,
-            Ok(Checked::Done | Checked::Rejoin(_) | Checked::Adopt(_)) => {
-                return Ok(already_primary(asked, view));
-            }
+            Ok(_) => return Ok(already_primary(asked, view)),
             // The named member's own words have the reason.
             Err(why @ Refusal::Unprovable(_)) => {
                 return Err(unprovable.unwrap_or_else(|| refusal(view, config, why)));
@@ -79,6 +78,24 @@ pub(super) async fn adopt(
         plan(view, member, matches!(requests[..], [OperatorRequest::AdoptWithLoss { .. }]))
     };
     Ok(under_way(asked, plan, requests))
+}
+
+/// O6: ends a waiting command whose requests the core refuses from now on.
+fn require_no_rival(asked: &Adoption, member: MemberId, view: &MemberView) -> Result<(), ControlError> {
+    if !asked.waives_rule() {
+        return Ok(());
+    }
+    let Some(rival) = asked.given_in.and_then(|term| view.rival_since(Term(term), member)) else {
+        return Ok(());
+    };
+    let (rival, term) = (view.settings.name(rival), view.announced_term());
+    Err(ControlError::new(
+        "primary-replaced",
+        format!(
+            "{rival} is the primary of term {term}, which this member did not know when you gave the command"
+        ),
+        format!("check `pgfo status`, and repeat the command only if its options also apply to {rival}"),
+    ))
 }
 
 /// Returns the plan of an ordinary adoption. While the member's position is unknown, a repetition of the request reports it.
@@ -102,12 +119,18 @@ fn plan(view: &MemberView, member: MemberId, overrides: bool) -> Option<Plan> {
 
 fn already_primary(asked: &Adoption, view: &MemberView) -> Prepared {
     let term = Some(view.announced_term().0);
-    Prepared::only(Receipt::Adoption(Answer { asked: asked.name.clone(), primary: true, term, plan: None }))
+    Prepared::only(Receipt::Adoption(Answer {
+        asked: asked.name.clone(),
+        primary: true,
+        term,
+        ..Answer::default()
+    }))
 }
 
 /// Returns an adoption that is not complete yet. A dry run makes none of its requests.
 pub(super) fn under_way(asked: &Adoption, plan: Option<Plan>, requests: Vec<OperatorRequest>) -> Prepared {
-    let receipt = Receipt::Adoption(Answer { asked: asked.name.clone(), primary: false, term: None, plan });
+    let answer = Answer { asked: asked.name.clone(), plan, given_in: asked.given_in, ..Answer::default() };
+    let receipt = Receipt::Adoption(answer);
     match asked.dry_run {
         true => Prepared::only(receipt),
         false => Prepared { receipt, requests, goal: Some(Goal::Adoption(asked.clone())) },

@@ -1,6 +1,5 @@
 //! The adapter for the control socket. It passes each request to the daemon's API or to its handler, and sends the reply.
 
-use super::commands::shadow_refusal;
 use super::export::export;
 use super::may_start::may_start;
 use super::membership::members;
@@ -17,10 +16,8 @@ use crate::tasks::start_checks::StartChecks;
 use actix::Addr;
 use pgfo_actors::{GetLog, GetView, Observer, Sequencer};
 use pgfo_api::call::Call as _;
-use pgfo_api::comparison::Compare;
 use pgfo_api::details::PendingValue;
 use pgfo_api::incidents::ReadIncident;
-use pgfo_api::matrix::MeasureMatrix;
 use pgfo_api::monitoring::Monitoring;
 use pgfo_api::reload::ReloadRequest;
 use pgfo_api::timelines::GetTimelineHistory;
@@ -29,7 +26,7 @@ use pgfo_core::{MemberView, Nanos};
 use pgfo_events::Observation;
 use pgfo_events::rejoin::RejoinReport;
 use pgfo_peer::KeyList;
-use pgfo_system::control::{ControlError, Incoming, Replier, Request, Subscriber};
+use pgfo_system::control::{Command, ControlError, Incoming, Replier, Request, Subscriber};
 use serde_json::{Value, json};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -111,24 +108,14 @@ pub(crate) async fn answer(
             );
             continue;
         }
-        let sequencer = sequencer.clone();
-        let changes = !matches!(
-            request,
-            Request::Version
-                | Request::Status
-                | Request::MayStart
-                | Request::Members
-                | Request::Reload
-                | Request::Monitoring
-                | Request::Events { .. }
-                | Request::Export { .. }
-        ) && !matches!(&request, Request::Call { name, .. } if name == Compare::NAME || name == MeasureMatrix::NAME);
-        if changes && around.config().shadow {
-            end(reply, Err(shadow_refusal()));
+        if around.config.borrow().shadow
+            && let Some(answer) = crate::shadow::answer(&request)
+        {
+            end(reply, answer);
             continue;
         }
+        let sequencer = sequencer.clone();
         match request {
-            Request::Version => end(reply, Ok(json!({ "version": env!("CARGO_PKG_VERSION") }))),
             Request::Status => {
                 let api = around.api.clone();
                 // The refresh queries the standbys, and one of them may hang. Other requests must not wait for that.
@@ -136,10 +123,6 @@ pub(crate) async fn answer(
                     api.refresh_status().await;
                     end(reply, Ok(json!(api.status())));
                 });
-            }
-            Request::MayStart if around.config().shadow => {
-                let why = "this daemon runs in shadow mode and makes no changes";
-                end(reply, Ok(json!({ "unsealed": true, "by": "pause", "why": why })));
             }
             Request::MayStart => {
                 // The answer may wait for the peers. Other requests must not wait for that.
@@ -162,23 +145,9 @@ pub(crate) async fn answer(
                     end(reply, Ok(json!(outcome)));
                 });
             }
-            older @ (Request::Adopt { .. }
-            | Request::Adoption(_)
-            | Request::Switchover { .. }
-            | Request::Pause { .. }
-            | Request::Resume { .. }
-            | Request::Restart { .. }
-            | Request::Rejoin { .. }
-            | Request::AcknowledgeLosses { .. }
-            | Request::ChangeMember { .. }
-            | Request::WithdrawChange) => {
-                let (api, Some(command)) = (around.api.clone(), older.older_command()) else {
-                    continue;
-                };
-                actix::spawn(async move {
-                    let receipt = socket::older(command, &api, &reply).await;
-                    end(reply, receipt.map(|receipt| json!(receipt)));
-                });
+            Request::Adoption(asked) => send_receipt(Command::Adopt(asked), around.api.clone(), reply),
+            Request::Restart { name, dry_run } => {
+                send_receipt(Command::Restart { name, dry_run }, around.api.clone(), reply);
             }
             Request::CheckStart { name } => {
                 let (around, daemon) = (around.clone(), daemon.clone());
@@ -188,7 +157,8 @@ pub(crate) async fn answer(
                         Ok(view) => check_start(&name, &view, &around.config(), start_checks, &daemon).await,
                         Err(why) => Err(why),
                     };
-                    end(reply, answer.map(|checked| json!(checked)));
+                    // The command of release 0.6.0 requires this key.
+                    end(reply, answer.map(|()| json!({ "checked": true })));
                 });
             }
             Request::RejoinReport { report } => {
@@ -281,6 +251,13 @@ pub(crate) async fn answer(
             }
         }
     }
+}
+
+/// Submits a command, and replies only with its receipt.
+fn send_receipt(command: Command, api: Daemon, reply: Replier) {
+    actix::spawn(async move {
+        end(reply, api.submit(command, Nanos(0)).await.map(|submitted| json!(submitted.receipt)));
+    });
 }
 
 fn end(reply: Replier, answer: Result<serde_json::Value, ControlError>) {

@@ -63,9 +63,6 @@ impl Commands {
 
     async fn requests_of(&self, command: &Command) -> Result<Prepared, ControlError> {
         let config = &self.config.borrow().clone();
-        if config.shadow {
-            return Err(shadow_refusal());
-        }
         let (view, known) = (&self.view().await?, async || self.view().await);
         if view.has_left(view.me()) && !is_for_removed(command, &config.node.name) {
             let why =
@@ -212,12 +209,4 @@ pub(super) const fn repeat_interval(command: &Command) -> Option<Duration> {
         | Command::AwaitConfirming { .. }
         | Command::AcknowledgeLosses { .. } => None,
     }
-}
-
-pub(super) fn shadow_refusal() -> ControlError {
-    ControlError::new(
-        "shadow",
-        "this daemon runs in shadow mode and makes no changes",
-        "to let pgfo take control, run `pgfo init --from FILE` without --shadow, as /usr/share/doc/pgfo/migration.md describes",
-    )
 }

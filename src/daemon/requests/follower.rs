@@ -12,9 +12,9 @@ use pgfo_api::exclusion::STRICT_REMEDY;
 use pgfo_api::requests::{Outcome, Progress, Receipt};
 use pgfo_core::MemberView;
 use pgfo_events::rejoin::{News, RejoinReport};
-use pgfo_events::{Capability, Observation, OperatorRequest, RequestId, RequestRefusal};
+use pgfo_events::{Observation, OperatorRequest, RequestRefusal, Term};
 use pgfo_story::request_refusal;
-use pgfo_system::control::ControlError;
+use pgfo_system::control::{Adoption, Command, ControlError};
 use pgfo_system::os::boot_now;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -35,15 +35,6 @@ pub(super) struct Shared {
     pub(super) feed: RequestFeed,
     pub(super) rejoins: Rejoins,
     pub(super) file: PendingFile,
-}
-
-impl Shared {
-    /// Passes requests to the core, and waits until the roles have processed them.
-    pub(super) async fn send(&self, id: RequestId, requests: Vec<OperatorRequest>) {
-        for command in requests {
-            self.daemon.report(Observation::RequestSubmitted { id, command }).await;
-        }
-    }
 }
 
 pub(super) struct Follower {
@@ -84,16 +75,19 @@ impl Follower {
         }
     }
 
-    /// Stores the request, and then passes it to the core, which may restart the daemon.
-    pub(super) async fn send(&mut self, requests: Vec<OperatorRequest>) -> Result<(), ControlError> {
-        let view = self.shared.commands.view().await?;
-        let is_older = |command: &OperatorRequest| view.lacks(view.target_of(command), Capability::Requests);
-        if requests.iter().any(is_older) {
-            self.request.delivery = Delivery::Unanswered;
-        }
+    /// Stores the request, and then passes it to the core, which may restart the daemon. Waits until the roles have processed it.
+    pub(super) async fn send(&self, requests: Vec<OperatorRequest>) {
         self.shared.file.store(&self.request);
-        self.shared.send(self.request.id, requests).await;
-        Ok(())
+        let id = self.request.id;
+        for command in requests {
+            let submitted = match self.request.command {
+                Command::Adopt(Adoption { given_in: Some(term), .. }) => {
+                    Observation::RequestSubmittedInTerm { id, command, term: Term(term) }
+                }
+                _ => Observation::RequestSubmitted { id, command },
+            };
+            self.shared.daemon.report(submitted).await;
+        }
     }
 
     /// Runs until the request has an outcome, and publishes it.
@@ -126,7 +120,7 @@ impl Follower {
                 let obstacle = self.obstacle.as_ref().map_or_else(String::new, |why| format!(": {why}"));
                 return Ok(Outcome::Unknown(format!("{waiting}{obstacle}")));
             }
-            if let Some(refused) = self.repeat_if_due().await? {
+            if let Some(refused) = self.repeat_if_due().await {
                 return Ok(refused);
             }
             self.wait(left).await;
@@ -185,11 +179,11 @@ impl Follower {
 
     /// Repeats the request, but only while a client awaits its outcome: an operator who interrupts a command does not want it
     /// any more. Returns the outcome if the command has become impossible.
-    async fn repeat_if_due(&mut self) -> Result<Option<Outcome>, ControlError> {
+    async fn repeat_if_due(&mut self) -> Option<Outcome> {
         let is_due =
             repeat_interval(&self.request.command).is_some_and(|interval| self.sent_at.elapsed() >= interval);
         if !is_due || self.published.is_closed() {
-            return Ok(None);
+            return None;
         }
         let prepared = self.shared.commands.prepare_again(&self.request.command, &self.request.goal).await;
         (self.sent_at, self.is_repeated) = (Instant::now(), true);
@@ -202,18 +196,18 @@ impl Follower {
                     self.publish(Progress::Plan(plan));
                 }
                 self.obstacle = None;
-                self.send(prepared.requests).await?;
+                self.send(prepared.requests).await;
             }
             Err(why)
                 if matches!(self.request.goal, Goal::Adoption(_)) && !TRANSIENT.contains(&&*why.code) =>
             {
-                return Ok(Some(Outcome::Refused(why.to_string())));
+                return Some(Outcome::Refused(why.to_string()));
             }
             // This request itself may have changed the member list.
             Err(why) if why.code == "changed-meanwhile" => {}
             Err(why) => self.obstacle = Some(why.to_string()),
         }
-        Ok(None)
+        None
     }
 
     fn publish(&self, progress: Progress) {

@@ -95,9 +95,9 @@ pub(super) struct Restart {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Delivery {
     Unconfirmed,
+    /// Earlier releases stored the second name if the target sent no answers.
+    #[serde(alias = "Unanswered")]
     Accepted,
-    /// The target runs an earlier release, which sends no answer.
-    Unanswered,
 }
 
 /// The result of comparing a goal with the view.

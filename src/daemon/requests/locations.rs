@@ -15,9 +15,7 @@ use pgfo_api::requests::{Done, Receipt};
 use pgfo_config::Config;
 use pgfo_core::MemberView;
 use pgfo_core::instances::{Diverged, divergence_of};
-use pgfo_events::{
-    Capability, ListedMember, MemberId, MemberList, NoAdoption, OperatorRequest, SyncObstacle, Term,
-};
+use pgfo_events::{ListedMember, MemberId, MemberList, NoAdoption, OperatorRequest, SyncObstacle, Term};
 use pgfo_operator::{Facts, Purpose, successors, survivors};
 use pgfo_postgres::Obstacle;
 use pgfo_system::control::ControlError;
@@ -70,7 +68,8 @@ pub(super) async fn set_passive(
     activate(&mut list, view, |member| takes_over || view.is_passive(member));
     let mut plan = if takes_over { takeover(&list, view, config).await? } else { Plan::default() };
     if !takes_over {
-        possible(&list, view)?;
+        // A swap moves the votes before it moves the primary.
+        possible(&list, view, |_| false)?;
     }
     if let Some((why, remedy)) = weakened_commits(&list, view) {
         if !takes_over
@@ -91,8 +90,7 @@ pub(super) async fn set_passive(
         .extend(absent.map(|it| {
             format!("{} is unreachable, so a failover may be impossible.", view.settings.name(it))
         }));
-    let receipt =
-        Receipt::Adoption(Answer { asked: String::new(), primary: false, term: None, plan: Some(plan) });
+    let receipt = Receipt::Adoption(Answer { plan: Some(plan), ..Answer::default() });
     let request = if takes_over { OperatorRequest::TakeOver } else { OperatorRequest::ChangeMembers };
     Ok(if dry_run { Prepared::only(receipt) } else { Prepared::new(receipt, request(Arc::new(list)), goal) })
 }
@@ -169,11 +167,6 @@ async fn takeover(list: &MemberList, view: &MemberView, config: &Config) -> Resu
         };
         ControlError { remedy, ..usual }
     })?;
-    if let Some(older) = list.voters().into_iter().find(|it| view.lacks(*it, Capability::Locations)) {
-        let why =
-            format!("{} runs a pgfo release that does not support a takeover", view.settings.name(older));
-        return Err(ControlError::new("older-release", why, "upgrade pgfo there first"));
-    }
     let last_commit = if list.extensions.abandons {
         None
     } else {

@@ -4,12 +4,14 @@
 use super::goal::{Goal, Prepared, Step};
 use crate::health::instances::is_primary;
 use crate::member_list::unknown;
+use crate::refusals::no_change;
 use crate::settings::connector;
 use pgfo_api::membership::{Listed, Members};
 use pgfo_api::requests::{Done, Receipt, WithdrawalReceipt};
 use pgfo_config::{Config, Conninfo, MEMBERS_MAX, Member, PeerAddress};
-use pgfo_core::{MemberView, Quorum};
-use pgfo_events::{Capability, ListedMember, MemberId, MemberList, OperatorRequest};
+use pgfo_core::MemberView;
+use pgfo_events::{ListedMember, MemberId, MemberList, OperatorRequest};
+use pgfo_operator::may_change_members;
 use pgfo_system::control::ControlError;
 use std::sync::Arc;
 
@@ -152,8 +154,11 @@ pub(super) fn change(
         None => members.push(wanted.clone()),
     }
     let list = view.list_request(members, config.membership_digest());
-    keeps_primary(&list, view)?;
-    possible(&list, view)?;
+    // The change must neither remove the primary, nor make it passive.
+    possible(&list, view, |primary| {
+        let listed = &list.members[usize::from(primary.0)];
+        listed.settings().witness || list.is_passive(listed) && !view.is_passive(primary)
+    })?;
     let receipt = Receipt::MemberChange { edition: list.edition };
     Ok(Prepared::new(
         receipt,
@@ -255,58 +260,11 @@ fn usable_here(
 }
 
 /// Checks that the cluster can commit the change now and would still work afterwards.
-pub(super) fn possible(list: &MemberList, view: &MemberView) -> Result<(), ControlError> {
-    let refused = |code: &str, why: String, remedy: &str| Err(ControlError::new(code, why, remedy));
-    if !view.primary().is_some_and(|p| is_primary(view, p) && view.reaches(p)) {
-        return refused(
-            "no-primary",
-            "a membership change requires a reachable primary, and there is none".to_owned(),
-            "see `pgfo status`",
-        );
-    }
-    if view.pauses.paused.is_some() || view.pauses.planned_pause.is_some() {
-        return refused("paused", "the cluster is paused".to_owned(), "end the pause with `pgfo resume`");
-    }
-    let (capability, feature) = match list.extensions.passive == view.passive_locations() {
-        true => (Capability::MembershipChanges, "membership changes"),
-        false => (Capability::Locations, "passive locations"),
-    };
-    let older = |m: &MemberId| view.lacks(*m, capability);
-    if let Some(old) = view.settings.others().find(older) {
-        let why = format!("{} runs a pgfo release that does not support {feature}", view.settings.name(old));
-        return refused("older-release", why, "upgrade pgfo there first");
-    }
-    let numbered = || (0..=u8::MAX).map(MemberId).zip(&list.members).filter(|(_, m)| list.has_vote(m));
-    let voters = Quorum { voters: numbered().count() };
-    let heard = numbered().filter(|(id, _)| view.reaches(*id)).count();
-    if voters.voters == 0 || heard < voters.needed() {
-        let why = format!(
-            "of the {} members that would vote, only {heard} are reachable, and an election requires {}",
-            voters.voters,
-            voters.needed()
-        );
-        return refused(
-            "no-quorum",
-            why,
-            "start the daemons of the unreachable members, or remove their votes first",
-        );
-    }
-    if let Some((_, missing)) = numbered().find(|(id, _)| !view.has_joined(*id)) {
-        let why = format!("{} would have a vote, but has not joined yet", missing.name);
-        return refused("not-joined", why, "start pgfo there first; the member joins within seconds");
-    }
-    Ok(())
-}
-
-/// Refuses a list that removes the primary, or makes it passive.
-pub(super) fn keeps_primary(list: &MemberList, view: &MemberView) -> Result<(), ControlError> {
-    let Some(primary) = view.primary().filter(|p| is_primary(view, *p) && view.reaches(*p)) else {
-        return Ok(());
-    };
-    let listed = &list.members[usize::from(primary.0)];
-    if listed.settings().witness || list.is_passive(listed) && !view.is_passive(primary) {
-        let why = format!("{} is the primary", listed.name);
-        return Err(ControlError::new("is-primary", why, "run `pgfo switchover` first"));
-    }
-    Ok(())
+pub(super) fn possible(
+    list: &MemberList,
+    view: &MemberView,
+    deposes: impl Fn(MemberId) -> bool,
+) -> Result<(), ControlError> {
+    may_change_members(view, &list.voters(), deposes)
+        .map_err(|why| no_change(why, |member| &list.members[usize::from(member.0)].name))
 }

@@ -1,6 +1,5 @@
 //! Serves the calls with which a command learns what a new client gets from PostgreSQL.
 
-use super::commands::shadow_refusal;
 use super::restart::{QUERY_TIMEOUT, connector};
 use crate::calls::Calls;
 use pgfo_api::locations::{TryVip, VipTried};
@@ -33,9 +32,6 @@ async fn check_commit(
     view: MemberView,
     config: Config,
 ) -> Result<CommitChecked, ControlError> {
-    if config.shadow {
-        return Err(shadow_refusal());
-    }
     let unknown =
         || ControlError::new("no-primary", "its daemon knows no primary", "`pgfo status` shows why");
     let member = view.primary().ok_or_else(unknown)?;

@@ -11,7 +11,7 @@ use crate::handle::{Reply, RequestSink};
 use crate::health::rejoin::Rejoins;
 use pgfo_actors::Observer;
 use pgfo_api::adoption::TRANSIENT;
-use pgfo_api::requests::{Receipt, Submitted};
+use pgfo_api::requests::Submitted;
 use pgfo_core::Nanos;
 use pgfo_events::{BootId, RequestId};
 use pgfo_system::control::{Command, ControlError};
@@ -56,7 +56,10 @@ impl Requests {
         requests
     }
 
-    async fn begin(&self, command: Command, timeout: Nanos) -> Result<Submitted, ControlError> {
+    async fn begin(&self, mut command: Command, timeout: Nanos) -> Result<Submitted, ControlError> {
+        if let Command::Adopt(asked) = &mut command {
+            asked.given_in.get_or_insert(self.shared.commands.view().await?.announced_term().0);
+        }
         let mut obstacle = None;
         let Prepared { receipt, requests, goal } =
             match (self.shared.commands.prepare(&command).await, &command) {
@@ -73,7 +76,7 @@ impl Requests {
             Pending { id, command, goal, delivery: Delivery::Unconfirmed, timeout, boot: self.boot, until };
         let mut follower = self.register(request, false);
         follower.obstacle = obstacle;
-        follower.send(requests).await?;
+        follower.send(requests).await;
         actix::spawn(follower.run());
         Ok(Submitted { id: Some(id), receipt })
     }
@@ -93,14 +96,6 @@ impl Requests {
 impl RequestSink for Requests {
     fn submit(&self, command: Command, timeout: Nanos) -> Reply<'_, Submitted> {
         Box::pin(self.begin(command, timeout))
-    }
-
-    fn submit_once(&self, command: Command) -> Reply<'_, Receipt> {
-        Box::pin(async move {
-            let Prepared { receipt, requests, .. } = self.shared.commands.prepare(&command).await?;
-            self.shared.send(new_id(), requests).await;
-            Ok(receipt)
-        })
     }
 
     fn outcome(&self, id: RequestId) -> Awaited {

@@ -64,8 +64,7 @@ pub(super) fn step(name: &str, last: Option<&News>) -> Step {
             Step::Waiting(format!("the rejoin of {name} has stopped reporting, but may still be running"))
         }
         None => Step::Waiting(format!(
-            "{name} did not confirm that the rejoin started; it may have become the primary, or may run an older pgfo \
-             release"
+            "{name} did not confirm that the rejoin started; it may have become the primary"
         )),
     }
 }

@@ -9,14 +9,13 @@ use crate::settings;
 use crate::tasks::start_checks::StartChecks;
 use pgfo_actors::Observer;
 use pgfo_api::requests::{Done, Outcome, Receipt};
-use pgfo_api::restart::{BELOW_PRIMARY, Checked, DescribeFailingRun, MemberLimits, Run};
+use pgfo_api::restart::{BELOW_PRIMARY, DescribeFailingRun, MemberLimits, Run};
 use pgfo_config::Config;
 use pgfo_core::{MemberView, Nanos};
-use pgfo_events::{Capability, MemberId, OperatorRequest, StartCheck};
+use pgfo_events::{MemberId, OperatorRequest, StartCheck};
 use pgfo_postgres::{Connector, current_run, prospects, wal_position};
 use pgfo_system::control::ControlError;
 use pgfo_system::finding::Check;
-use pgfo_system::finding::fixed_words::says_below_primary;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -180,15 +179,14 @@ async fn query_run(
     })
 }
 
-/// M8: asks a member to check whether its PostgreSQL would start. The answer also states whether that member's release supports
-/// the check.
+/// M8: asks a member to check whether its PostgreSQL would start.
 pub(crate) async fn check_start(
     name: &str,
     view: &MemberView,
     config: &Config,
     start_checks: &StartChecks,
     daemon: &Observer,
-) -> Result<Checked, ControlError> {
+) -> Result<(), ControlError> {
     let Some(member) = config.membership.id_of(name) else { return Err(unknown(name, config)) };
     if !view.reaches(member) {
         let why = format!("the daemon of {name} is unreachable");
@@ -197,9 +195,6 @@ pub(crate) async fn check_start(
             why,
             "start that daemon, or restart PostgreSQL there manually",
         ));
-    }
-    if view.lacks(member, Capability::RestartChecks) {
-        return Ok(Checked { checked: false });
     }
     let would_fail = |code, why: String| {
         Err(ControlError::new(
@@ -212,13 +207,8 @@ pub(crate) async fn check_start(
         return would_fail("trial-failed", found.to_string());
     }
     match start_checks.request(member, daemon).await {
-        StartCheck::Passed => Ok(Checked { checked: true }),
+        StartCheck::Passed => Ok(()),
         StartCheck::BelowPrimary(why) => would_fail(BELOW_PRIMARY, why),
-        StartCheck::Failed(why)
-            if view.lacks(member, Capability::TypedRestarts) && says_below_primary(&why) =>
-        {
-            would_fail(BELOW_PRIMARY, why)
-        }
         StartCheck::Failed(why) => would_fail("trial-failed", why),
         StartCheck::Unknown(why) => Err(ControlError::new(
             "not-checked",

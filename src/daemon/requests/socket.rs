@@ -2,10 +2,9 @@
 
 use crate::awaited::Update;
 use crate::handle::Daemon;
-use pgfo_api::requests::{Outcome, Progress, Receipt};
+use pgfo_api::requests::Outcome;
 use pgfo_events::RequestId;
-use pgfo_events::rejoin::{News, SILENCE_MAX};
-use pgfo_system::control::{Command, ControlError, Replier};
+use pgfo_system::control::Replier;
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -24,34 +23,6 @@ pub(super) async fn outcome(id: RequestId, api: &Daemon, reply: &Replier) -> Out
         };
         if let Err(gone) = reply.item(json!(progress)).await {
             return Outcome::Unknown(gone.to_string());
-        }
-    }
-}
-
-/// Answers a request that precedes `submit`. Its reply is the receipt, except that a rejoin streams its reports.
-pub(super) async fn older(command: Command, api: &Daemon, reply: &Replier) -> Result<Receipt, ControlError> {
-    if !matches!(command, Command::Rejoin { .. }) {
-        return api.submit_once(command).await;
-    }
-    let submitted = api.submit(command, SILENCE_MAX).await?;
-    let Some(mut awaited) = submitted.id.map(|id| api.outcome(id)) else { return Ok(submitted.receipt) };
-    loop {
-        match awaited.next().await {
-            Update::Progress(progress) => {
-                let is_last =
-                    matches!(&progress, Progress::Rejoin(news) if matches!(**news, News::Result(_)));
-                // The rejoin continues even if the client was interrupted.
-                if reply.item(json!(progress)).await.is_err() || is_last {
-                    return Ok(submitted.receipt);
-                }
-            }
-            Update::Ended(Outcome::Done(_)) => return Ok(submitted.receipt),
-            Update::Ended(Outcome::Refused(why)) => {
-                return Err(ControlError::new("no-rejoin", why, "check `pgfo status`"));
-            }
-            Update::Ended(Outcome::Unknown(why)) => {
-                return Err(ControlError::new("unknown-outcome", why, "check `pgfo status`"));
-            }
         }
     }
 }

@@ -7,19 +7,18 @@ use super::switchover_checks;
 use super::switchover_facts::Facts;
 use crate::calls::Calls;
 use crate::comparison::{Comparer, Patience, sentences};
-use crate::health::instances::is_primary;
 use crate::health::readiness::{cannot_stream, finding_of, refuses_clients};
 use crate::member_list::unknown;
 use crate::poolers;
+use crate::refusals::refusal;
 use pgfo_api::comparison::Comparison;
 use pgfo_api::requests::{Done, Receipt};
 use pgfo_api::status::SwitchoverSeen;
 use pgfo_api::switchover::{Answer, Check};
 use pgfo_config::Config;
-use pgfo_core::{BootNanos, MemberView, Nanos};
+use pgfo_core::{MemberView, Nanos};
 use pgfo_events::{DataVerdict, MemberId, NoSwitchover, OperatorRequest, Term, Unelectable};
-use pgfo_operator::members::obstacle;
-use pgfo_operator::{Purpose, successors};
+use pgfo_operator::{Candidates, primary_to_switch};
 use pgfo_story::{no_switchover, went_on};
 use pgfo_system::control::ControlError;
 use pgfo_system::finding::{self, Effect};
@@ -33,9 +32,6 @@ const HEARTBEAT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const SILENCE_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The longest wait for the comparison of a successor's data (G8).
 const VERDICT_WAIT_MAX: Duration = Duration::from_secs(10);
-
-/// How long `pgfo status` reports a refused switchover.
-const REPORTED_FOR: Nanos = Nanos::from_millis(60_000);
 
 /// The operator's request.
 pub(crate) struct SwitchoverRequest {
@@ -93,22 +89,15 @@ async fn prepare(
     calls: &Calls,
     comparer: &Comparer,
 ) -> Result<Prepared, ControlError> {
-    let Some(primary) = view.primary().filter(|p| is_primary(view, *p)) else {
-        return Err(ControlError::new(
-            "no-primary",
-            "cannot switch over, because there is no primary",
-            "`pgfo status` shows why; electing a new primary does not require a switchover",
-        ));
-    };
-    let (to, checks) = match view.successor_for(named) {
-        Ok(preferred) => {
-            let candidates = named.map_or_else(|| candidates(view), |named| vec![named]);
+    let primary = primary_to_switch(view).map_err(|why| refusal(view, config, why))?;
+    let (to, checks) = match Candidates::of(view, named) {
+        Ok(candidates) => {
             let (facts, comparison) = tokio::join!(
-                Facts::gather(view, config, calls, primary, &candidates),
+                Facts::gather(view, config, calls, primary, &candidates.members),
                 comparer.compare(Patience::BRIEF)
             );
             let checker = Checker { view, primary, request, facts, calls, comparison: &comparison };
-            let (to, checks) = checker.choose(preferred, candidates).await;
+            let (to, checks) = checker.choose(&candidates).await;
             (Some(to), checks)
         }
         Err(why) => (None, vec![Check::forbids("successor", no_switchover(&view.settings, &why))]),
@@ -121,22 +110,12 @@ async fn prepare(
     let receipt =
         Receipt::Switchover(Answer { primary, to: to.map(name), term, checks, last, begins, outage_ms });
     let Some(to) = to.filter(|_| begins) else { return Ok(Prepared::only(receipt)) };
-    let asked = match request.accepts_difference {
-        true => OperatorRequest::SwitchOverWithDifference { to: Some(to), drain: request.drain },
-        false => OperatorRequest::SwitchOver { to: Some(to), drain: request.drain },
+    let asked = if request.accepts_difference {
+        OperatorRequest::SwitchOverWithDifference { to: Some(to), drain: request.drain }
+    } else {
+        OperatorRequest::SwitchOver { to: Some(to), drain: request.drain }
     };
     Ok(Prepared::new(receipt, asked, Goal::Switchover { term: Term(term), to, last }))
-}
-
-/// Returns the standbys that may take over without being named, the best one first.
-fn candidates(view: &MemberView) -> Vec<MemberId> {
-    let is_automatic = |member: MemberId| {
-        obstacle(view, member) != Some(Unelectable::Manual)
-            && view.merit(member).preference.priority > 0
-            && !view.is_passive(member)
-    };
-    let able = view.settings.ids().filter(|m| view.successor_for(Some(*m)).is_ok() && is_automatic(*m));
-    successors(view, &pgfo_operator::Facts::default(), Purpose::Switchover, able)
 }
 
 /// Runs the checks for the possible successors.
@@ -150,14 +129,14 @@ struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    /// Returns the best candidate that passes the checks, or else the best one, together with its checks. Candidates rank by
-    /// the verdict on their data and then by their lag, and those that have caught up keep their order.
-    async fn choose(&self, preferred: MemberId, mut candidates: Vec<MemberId>) -> (MemberId, Vec<Check>) {
-        candidates.sort_by_key(|m| (self.view.data_verdict(*m), self.facts.lag_of(*m)));
+    /// Returns the best candidate that passes the checks, or else the best one, together with its checks.
+    async fn choose(&self, candidates: &Candidates) -> (MemberId, Vec<Check>) {
+        let preferred = candidates.preferred;
+        let lags = candidates.members.iter().map(|member| (*member, self.facts.lag_of(*member))).collect();
         let name = |member| self.view.settings.name(member);
         let mut refused: Vec<(MemberId, Vec<Check>)> = Vec::new();
         let mut chosen = None;
-        for to in candidates {
+        for to in candidates.ranked(self.view, &pgfo_operator::Facts { lags, ..Default::default() }) {
             let checks = self.checks(to).await;
             if checks.iter().all(|check| !check.forbids) {
                 chosen = Some((to, checks));
@@ -237,13 +216,10 @@ pub(super) fn step(
     delivery: Delivery,
     view: &MemberView,
 ) -> Step {
-    let seen = match delivery {
-        Delivery::Unconfirmed => None,
-        // A refusal would have come under the request's ID, so the one in the view belongs to another request.
-        Delivery::Accepted => begun(view),
-        Delivery::Unanswered => last_seen(view).filter(|_| view.successor().is_none()),
-    };
-    if let Some(why) = seen.filter(|seen| Some(seen.id) != last).and_then(|seen| seen.given_up) {
+    if delivery == Delivery::Accepted
+        && let Some(SwitchoverSeen { id, given_up: Some(why), .. }) = last_seen(view)
+        && Some(id) != last
+    {
         return Step::refused(why);
     }
     match goal::primary(view).filter(|primary| primary.term > term.0) {
@@ -276,18 +252,8 @@ const fn may_pass(why: NoSwitchover) -> bool {
     )
 }
 
-/// Returns the last switchover, for as long as a client may still ask for its outcome.
+/// Returns the switchover that is in progress, or was recently aborted.
 pub(crate) fn last_seen(view: &MemberView) -> Option<SwitchoverSeen> {
-    let refused = view.leadership.refused_switchover.as_ref().map(|refused| SwitchoverSeen {
-        id: refused.at.0,
-        to: None,
-        given_up: Some(no_switchover(&view.settings, &refused.why)),
-    });
-    let is_notified = |seen: &SwitchoverSeen| view.now.nanos_since(BootNanos(seen.id)) < REPORTED_FOR.0;
-    [refused.filter(is_notified), begun(view)].into_iter().flatten().max_by_key(|seen| seen.id)
-}
-
-fn begun(view: &MemberView) -> Option<SwitchoverSeen> {
     view.leadership.begun_switchover.as_ref().filter(|g| view.now < g.until).map(|g| SwitchoverSeen {
         id: g.begun.0,
         to: Some(view.settings.name(g.to).to_owned()),

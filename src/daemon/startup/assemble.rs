@@ -63,19 +63,26 @@ pub(crate) async fn serve(
 
     super::handlers::register(&parts);
     make_run_directory(&config.node.run_directory)?;
-    background::watch_postgres(&parts, &config, inputs.postgres).await?;
+    // A shadow has no guard, and runs none of the tasks of `background::manage`. Its controller drops the roles' effects.
+    if config.shadow {
+        super::shadow::start(&parts, &config, &inputs.postgres).await;
+    } else {
+        background::guard_postgres(&parts, &config, inputs.guard_lost).await?;
+    }
+    background::watch_postgres(&parts, &config, inputs.postgres);
     background::observe(&parts, &config, inputs.events);
     background::keep_wal(&parts, &config, inputs.wal_store_orders);
     let control_path = config.node.run_directory.join(CONTROL_SOCKET);
     let api = new_api(&parts)?;
     crate::check_socket::start(&config, api.clone(), &logger).await;
-    background::run_hooks(&parts, &config, api.clone());
-    let _control = serve_control_socket(&parts, &config, api, &control_path)?;
+    let _control = serve_control_socket(&parts, &config, api.clone(), &control_path)?;
     background::keep_http_server(&parts);
     background::watch_vip(&parts);
     background::drive_poolers(&parts);
-    background::check_readiness(&parts, &config, &keeper)?;
-    background::maintain_postgres(&parts, &config, inputs.rejoin_orders, inputs.rejoin_jobs);
+    background::check_readiness(&parts, &keeper);
+    if !config.shadow {
+        background::manage(&parts, &config, api, inputs.rejoin_orders, inputs.rejoin_jobs)?;
+    }
     background::supervise(&parts);
     // The notification fails without systemd, which is harmless.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);

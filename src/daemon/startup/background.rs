@@ -14,7 +14,7 @@ use crate::tasks::blocked_replay::BlockedReplay;
 use crate::tasks::clients::ClientWatch;
 use crate::tasks::collations::CollationWatch;
 use crate::tasks::commit_guard::CommitGuardTask;
-use crate::tasks::default_mode::{self, DefaultMode};
+use crate::tasks::default_mode::DefaultMode;
 use crate::tasks::disk::watch_the_disk;
 use crate::tasks::failover_slots::FailoverSlotWatch;
 use crate::tasks::guard::keep_guard;
@@ -30,7 +30,6 @@ use crate::tasks::rejoin::Rejoining;
 use crate::tasks::reserve::ReserveTask;
 use crate::tasks::restartpoints::Restartpoints;
 use crate::tasks::runner::{Context, Task};
-use crate::tasks::shadow::{suppose_a_guard, watch_others};
 use crate::tasks::slot_sync::SlotSyncTask;
 use crate::tasks::stall_history;
 use crate::tasks::standby_settings;
@@ -55,36 +54,27 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
-/// Watches the CPU time, connects to the guard and watches the postmaster. A witness has only the first.
-pub(super) async fn watch_postgres(
+/// Connects to the guard, and keeps the CPU priority of PostgreSQL.
+pub(super) async fn guard_postgres(
     parts: &Parts,
     config: &Config,
-    inputs: PostgresInputs,
+    lost: mpsc::Receiver<()>,
 ) -> anyhow::Result<()> {
-    maintain(parts, |_| cpu_priority::PriorityWatch::default());
     let (Some(operator), Some(postgres)) = (&parts.operator, &config.postgres) else { return Ok(()) };
-    let (logger, seen) = (&parts.logger, parts.observer(Actor::PostgresController));
-    if config.shadow {
-        suppose_a_guard(&seen, inputs.promotion_ordered).await;
-        let others = watch_others(parts.sequencer.clone(), parts.observer(Actor::Daemon), inputs.taken);
-        spawn_vital("shadow observer", logger, others);
-    } else {
-        keep_guard(
-            config,
-            &parts.path,
-            operator.clone(),
-            inputs.guard_lost,
-            parts.reserve.subscribe(),
-            logger.clone(),
-        )
+    let logger = &parts.logger;
+    keep_guard(config, &parts.path, operator.clone(), lost, parts.reserve.subscribe(), logger.clone())
         .await?;
-        maintain(parts, |_| ReserveTask::new(parts.guard.clone()));
-        cpu_priority::start(postgres.data_directory.clone(), parts.configured.subscribe(), logger.clone())?;
-    }
-    let data_dir = postgres.data_directory.clone();
-    let watching = watch_postmaster(data_dir, inputs.unit, seen, inputs.postmaster, logger.clone());
-    spawn_vital("postmaster monitor", logger, watching);
-    Ok(())
+    maintain(parts, |_| ReserveTask::new(parts.guard.clone()));
+    Ok(cpu_priority::start(postgres.data_directory.clone(), parts.configured.subscribe(), logger.clone())?)
+}
+
+/// Watches the CPU time and the postmaster. A witness has only the first.
+pub(super) fn watch_postgres(parts: &Parts, config: &Config, inputs: PostgresInputs) {
+    maintain(parts, |_| cpu_priority::PriorityWatch::default());
+    let Some(postgres) = &config.postgres else { return };
+    let (data_dir, seen) = (postgres.data_directory.clone(), parts.observer(Actor::PostgresController));
+    let watching = watch_postmaster(data_dir, inputs.unit, seen, inputs.postmaster, parts.logger.clone());
+    spawn_vital("postmaster monitor", &parts.logger, watching);
 }
 
 /// Reports deadlines, heartbeats, the messages of the other members and the state of the event log's disk.
@@ -115,7 +105,7 @@ pub(super) fn observe(parts: &Parts, config: &Config, sources: EventSources) {
     spawn_vital("quorum commit monitor", logger, watching);
     let publishing = crate::shutdown::publish(parts.shutdown.clone(), parts.reports.clone());
     spawn_vital("progress of planned shutdowns", logger, publishing);
-    inform_members(parts, config);
+    inform_members(parts);
     if std::env::var_os(pgfo_system::os::BOOT_VARIABLE).is_some() {
         let reporting =
             crate::tasks::supervisor::report(config.node.run_directory.clone(), parts.findings.clone());
@@ -135,25 +125,12 @@ pub(super) fn observe(parts: &Parts, config: &Config, sources: EventSources) {
 }
 
 /// Passes the state that needs no quorum to the other members.
-fn inform_members(parts: &Parts, config: &Config) {
+fn inform_members(parts: &Parts) {
     spread(parts, "member report", parts.reports.own_changes(), parts.reports.clone(), Reports::deliver);
     let credentials = &parts.credentials;
     spread(parts, "keys", credentials.offers_due(), Rc::clone(credentials), async |it, to| {
         it.exchange_with(to).await
     });
-    if !config.shadow {
-        default_mode::serve(&parts.calls, parts.configured.subscribe());
-        spawn_vital(
-            "settings",
-            &parts.logger,
-            overrides::report(parts.configured.subscribe(), parts.findings.clone()),
-        );
-    }
-    if !config.shadow && config.postgres.is_some() {
-        let sources = (parts.calls.clone(), parts.configured.subscribe());
-        let offer = async |(calls, config): &(_, _), to| overrides::offer(calls, config, to).await;
-        spread(parts, "overrides", parts.configured.subscribe(), sources, offer);
-    }
 }
 
 /// Offers `state` to the members that have not been removed.
@@ -226,8 +203,8 @@ pub(super) fn watch_vip(parts: &Parts) {
 }
 
 /// Runs the readiness checks, and the checks of pgfo's own parts.
-pub(super) fn check_readiness(parts: &Parts, config: &Config, keeper: &Keeper) -> anyhow::Result<()> {
-    let (logger, is_shadow) = (&parts.logger, config.shadow);
+pub(super) fn check_readiness(parts: &Parts, keeper: &Keeper) {
+    let logger = &parts.logger;
     let own_parts = OwnParts {
         config: parts.configured.subscribe(),
         guard: parts.guard.clone(),
@@ -241,7 +218,6 @@ pub(super) fn check_readiness(parts: &Parts, config: &Config, keeper: &Keeper) -
         sequencer: parts.sequencer.clone(),
         observer: parts.observer(Actor::PostgresController),
     };
-    check_units(config, &parts.path, &parts.findings)?;
     spawn_vital("self-checks", logger, own_parts.watch(parts.findings.clone()));
     let checking = run_readiness_checks(
         parts.readiness.subscribe(),
@@ -257,16 +233,29 @@ pub(super) fn check_readiness(parts: &Parts, config: &Config, keeper: &Keeper) -
     let (config, findings) = (parts.configured.subscribe(), parts.findings.clone());
     let renewing = crate::tasks::renewed_files::watch(config, parts.peers.clone(), findings, logger.clone());
     spawn_vital("monitor of renewed files", logger, renewing);
-    if !is_shadow {
-        let (calls, stored) = (parts.calls.clone(), parts.protected.clone());
-        maintain(parts, |context| ProtectionTask::new(context, calls, parts.operator.clone(), stored));
-    }
     spawn_vital("certificate monitor", logger, certificate::watch(parts.peers.clone(), logger.clone()));
+}
+
+/// Starts the tasks that change this host or the cluster, and those that check what pgfo has set up.
+pub(super) fn manage(
+    parts: &Parts,
+    config: &Config,
+    api: Daemon,
+    rejoin_orders: mpsc::Receiver<RejoinRequest>,
+    rejoin_jobs: mpsc::Receiver<RejoinJob>,
+) -> anyhow::Result<()> {
+    run_hooks(parts, api);
+    check_units(config, &parts.path, &parts.findings)?;
+    let reporting = overrides::report(parts.configured.subscribe(), parts.findings.clone());
+    spawn_vital("settings", &parts.logger, reporting);
+    let (calls, stored) = (parts.calls.clone(), parts.protected.clone());
+    maintain(parts, |context| ProtectionTask::new(context, calls, parts.operator.clone(), stored));
+    maintain_postgres(parts, config, rejoin_orders, rejoin_jobs);
     Ok(())
 }
 
-/// Starts the tasks that maintain the local PostgreSQL instance. A witness has none, and a shadow changes nothing.
-pub(super) fn maintain_postgres(
+/// Starts the tasks of a data member, most of which maintain its PostgreSQL instance.
+fn maintain_postgres(
     parts: &Parts,
     config: &Config,
     rejoin_orders: mpsc::Receiver<RejoinRequest>,
@@ -274,9 +263,10 @@ pub(super) fn maintain_postgres(
 ) {
     let (Some(controller), Some(postgres)) = (&parts.operator, &config.postgres) else { return };
     let Parts { logger, sequencer, configured, .. } = parts;
-    if config.shadow {
-        return;
-    }
+
+    let sources = (parts.calls.clone(), configured.subscribe());
+    let offer = async |(calls, config): &(_, _), to| overrides::offer(calls, config, to).await;
+    spread(parts, "overrides", configured.subscribe(), sources, offer);
 
     let (local, host, log) =
         (postgres.clone(), config.this_member().address.host().to_owned(), logger.clone());
@@ -386,11 +376,8 @@ fn maintain<T: Task + 'static>(parts: &Parts, task: impl FnOnce(&Context) -> T) 
     spawn_vital(T::NAME, &parts.logger, context.run(task));
 }
 
-/// Runs the commands in `[hooks]`. A shadow runs none.
-pub(super) fn run_hooks(parts: &Parts, config: &Config, api: Daemon) {
-    if config.shadow {
-        return;
-    }
+/// Runs the commands in `[hooks]`.
+fn run_hooks(parts: &Parts, api: Daemon) {
     let hooks = HookParts {
         api,
         calls: parts.calls.clone(),

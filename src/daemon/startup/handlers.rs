@@ -6,7 +6,7 @@ use crate::calls::sync;
 use crate::reports::host::Describer;
 use crate::reports::refresh::Refresher;
 use crate::requests::restart::query_limits;
-use crate::tasks::leave;
+use crate::tasks::{default_mode, leave};
 use pgfo_api::call::Ping;
 use pgfo_api::http_endpoint::{FindHttp, HttpEndpoint};
 use pgfo_api::restart::QueryLimits;
@@ -59,6 +59,7 @@ pub(super) fn register(parts: &Parts) {
     let config = parts.configured.subscribe();
     parts.calls.serve(move |_, FindHttp {}| std::future::ready(Ok(HttpEndpoint::of(&config.borrow()))));
     parts.comparer.serve();
+    default_mode::serve(&parts.calls, parts.configured.subscribe());
     let config = parts.configured.subscribe();
     parts.calls.serve(move |_, call| {
         let config = config.borrow().clone();
@@ -79,11 +80,9 @@ fn register_sync(parts: &Parts) {
 }
 
 fn register_report(parts: &Parts) {
-    let describer = Describer::serve(&parts.calls, parts.configured.subscribe());
-    parts.reports.serve_older(describer.clone());
     let refresher = Refresher {
         reports: parts.reports.clone(),
-        describer,
+        describer: Describer::serve(&parts.calls, parts.configured.subscribe()),
         commits: parts.commits.clone(),
         view: parts.view.clone(),
         readiness: parts.readiness.subscribe(),

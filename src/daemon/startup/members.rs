@@ -4,11 +4,10 @@
 
 use super::link::link_config;
 use super::parts::Parts;
-use super::retiming;
 use crate::{listen, member_list, settings};
 use anyhow::Context as _;
 use pgfo_actors::{ChangeTargets, end_at_once};
-use pgfo_config::{Config, Member, Moves, PeerAddress, Protected};
+use pgfo_config::{Config, Moves, PeerAddress, Protected};
 use pgfo_events::MemberList;
 use pgfo_system::finding::{Check, Finding};
 use slog::{info, warn};
@@ -59,9 +58,6 @@ impl<'a> MemberChanges<'a> {
     ) -> anyhow::Result<()> {
         if list == self.wanted {
             return Ok(());
-        }
-        if self.restarts_other_daemon(list.as_ref(), config) {
-            retiming::outlast_restart(self.parts, config).await;
         }
         (self.wanted, self.is_stored, self.failure) = (list, false, None);
         self.apply(config).await
@@ -139,17 +135,6 @@ impl<'a> MemberChanges<'a> {
             (stored, "check that file system"),
         ]);
         Ok(())
-    }
-
-    /// Returns whether a connected member restarts its daemon for `list`, because it runs an earlier release.
-    fn restarts_other_daemon(&self, list: Option<&MemberList>, config: &Config) -> bool {
-        let links = |config: &Config| {
-            let members = config.membership.members().iter().map(Member::listed);
-            members.map(|m| (m.address, m.conninfo, m.removed)).collect::<Vec<_>>()
-        };
-        let is_earlier = |id| self.parts.peers.says(id, |hello| !hello.extensions.changes_members_live);
-        config.membership.iter().any(|(id, _)| is_earlier(id))
-            && config.with_members(list).is_ok_and(|new| links(&new) != links(config))
     }
 
     /// Records the settings, unless the view has a later list already. The order for that list follows.

@@ -9,6 +9,7 @@ mod parts;
 pub mod preflight;
 mod recovery;
 mod retiming;
+mod shadow;
 mod shutdown;
 mod signals;
 mod start_timeout;

@@ -111,13 +111,13 @@ pub(super) struct Inputs {
     pub(super) rejoin_orders: mpsc::Receiver<RejoinRequest>,
     pub(super) rejoin_jobs: mpsc::Receiver<RejoinJob>,
     pub(super) wal_store_orders: mpsc::UnboundedReceiver<WalStoreOrder>,
+    pub(super) guard_lost: mpsc::Receiver<()>,
     pub(super) postgres: PostgresInputs,
     pub(super) events: EventSources,
 }
 
-/// The inputs of the tasks that watch the guard and the postmaster.
+/// The inputs of the tasks that watch PostgreSQL.
 pub(super) struct PostgresInputs {
-    pub(super) guard_lost: mpsc::Receiver<()>,
     /// In shadow mode, publishes whether another member's PostgreSQL accepts writes.
     pub(super) taken: watch::Sender<bool>,
     pub(super) postmaster: Held,
@@ -173,11 +173,10 @@ impl Parts {
         notices.recall(&config.node.run_directory, &config.settings(), logger);
         let (notes, poolers) = (Notes::default(), Poolers::default());
         let postgres = PostgresInputs {
-            guard_lost,
             taken: taken_in,
             postmaster: Held::default(),
             unit: view.instance.unit.clone(),
-            promotion_ordered: view.inherited_promotion(),
+            promotion_ordered: view.promotion_ordered(),
         };
         let (commits, shutdown) = (CommitWatch::default(), PlannedShutdown::new(&config.node.name));
         let io_actors = IoActors {
@@ -232,7 +231,6 @@ impl Parts {
                 rejoins: rejoin_orders_in,
                 rejoin_jobs: rejoin_jobs_in,
                 wal_store,
-                location_rank: Arc::default(),
                 logger: logger.clone(),
             }
         });
@@ -322,6 +320,7 @@ impl Parts {
                 rejoin_orders,
                 rejoin_jobs,
                 wal_store_orders,
+                guard_lost,
                 postgres,
                 events,
             },

@@ -6,13 +6,9 @@
 use super::parts::Parts;
 use crate::settings;
 use crate::tasks::guard::set_reserve;
-use pgfo_config::{Config, Preset};
-use pgfo_core::Nanos;
+use pgfo_config::Config;
 use pgfo_events::{Actor, Observation};
-use tokio::time::{sleep, timeout};
-
-/// The number of heartbeats that daemons of earlier releases wait before they restart, during which the primary extends its lease.
-const HEARTBEATS_BEFORE_RESTART: u32 = 3;
+use tokio::time::timeout;
 
 /// Gives the guard the new reserve, and obtains a longer lease while the heartbeats still have their old interval.
 pub(super) async fn prepare(parts: &Parts, old: &Config, new: &Config) -> anyhow::Result<()> {
@@ -25,7 +21,7 @@ pub(super) async fn prepare(parts: &Parts, old: &Config, new: &Config) -> anyhow
         return Ok(());
     }
     let mut records = parts.request_feed.records.subscribe();
-    request_lease(parts, old, new.lease.duration).await;
+    request_lease(parts, old, new).await;
     let has_old_lease = || {
         let view = parts.view.borrow();
         let is_short =
@@ -39,21 +35,11 @@ pub(super) async fn prepare(parts: &Parts, old: &Config, new: &Config) -> anyhow
     Ok(())
 }
 
-/// Daemons of earlier releases restart after a change of the members, which may take longer than the lease of the preset `fast`.
-/// The primary therefore obtains the default lease once. The caller records the configured settings again afterwards.
-pub(super) async fn outlast_restart(parts: &Parts, config: &Config) {
-    let longer = Preset::Default.value("lease.duration").filter(|lease| *lease > config.lease.duration);
-    if let Some(lease) = longer.filter(|_| config.timing.preset == Preset::Fast) {
-        request_lease(parts, config, lease).await;
-        sleep(settings::length(config.heartbeat.interval) * HEARTBEATS_BEFORE_RESTART).await;
-    }
-}
-
 /// Changes only the lease duration, and causes a heartbeat.
-async fn request_lease(parts: &Parts, config: &Config, duration: Nanos) {
+async fn request_lease(parts: &Parts, old: &Config, new: &Config) {
     let mut settings = Box::new(parts.view.borrow().settings.clone());
-    settings.lease_duration = duration;
-    let changed = Observation::SettingsChanged { settings, configuration_digest: settings::digest(config) };
+    settings.lease_duration = new.lease.duration;
+    let changed = Observation::SettingsChanged { settings, configuration_digest: settings::digest(old) };
     parts.observer(Actor::Daemon).report(changed).await;
-    parts.interval.send_replace(config.heartbeat.interval);
+    parts.interval.send_replace(old.heartbeat.interval);
 }

@@ -1,7 +1,7 @@
 //! Keeps systemd from killing a start that makes progress. After an upgrade, the daemon may have to fold its whole event log, and
 //! every further start would begin that again.
 
-use pgfo_system::os::ProcessStat;
+use pgfo_system::proc;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ const EXTENSION_MICROS: u32 = 90_000_000;
 
 /// Runs `work`, and renews the unit's start timeout for as long as this process computes.
 pub(super) fn extending_start_timeout<T>(work: impl FnOnce() -> T) -> T {
-    let ticks = || Some(ProcessStat::read("self").ok()??.cpu_ticks);
+    let ticks = || Some(proc::cpu_ticks(&proc::stat("self").ok()??));
     // The notification fails without systemd, which is harmless.
     let extend = || _ = sd_notify::notify(&[sd_notify::NotifyState::ExtendTimeoutUsec(EXTENSION_MICROS)]);
     report_progress(CHECK_INTERVAL, ticks, extend, work)

@@ -71,7 +71,7 @@ async fn refresh(view: &MemberView, reports: &Reports) -> BTreeMap<MemberId, Mem
     };
     let mut fresh = BTreeMap::new();
     for (member, asked) in view.settings.ids().filter(has_data).map(ask).collect::<Vec<_>>() {
-        // An unreachable daemon is a fault of its own, and one of an earlier release does not know the call.
+        // An unreachable daemon is a fault of its own.
         if let Ok(Ok(report)) = asked.await {
             fresh.insert(member, report);
         }

@@ -91,7 +91,7 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, inputs: &StatusInputs
         failover_time: None,
         stalls: StallMargin::all(config, &inputs.past_stalls),
         hints: small_loss.into_iter().chain(settles).chain(hints).chain(words(&sites)).collect(),
-        settling: Some(settling),
+        settling,
         sites,
         findings: readiness::details(view),
         paused: view.pauses.paused.map(|p| name(p.primary)),

@@ -199,7 +199,7 @@ fn a_paused_primary_that_restarted_as_a_standby_has_won_no_election() {
 fn elections_that_repeat_are_a_fault() {
     use pgfo_events::{Decision, Event, Record};
     let mut published = Published::by("n2", 0);
-    published.view.revision = pgfo_core::Revision::CURRENT;
+
     published.view.membership.roster.incarnations = vec![Some(published.view.process.incarnation); 3];
     published.view.primary_status.verdict = Verdict::Unreachable;
     for (term, is_repeated) in [(2, false), (3, false), (4, true)] {

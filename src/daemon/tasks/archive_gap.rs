@@ -283,7 +283,7 @@ async fn archived_by(
 }
 
 /// Reads what another member knows about the archive. Its member report would not do: the list must be at least as recent as the
-/// progress that was just read, also while that member's daemon is stopped or runs an earlier release.
+/// progress that was just read, also while that member's daemon is stopped.
 async fn gap_of(member: &Link) -> anyhow::Result<ArchiveGap> {
     let read =
         format!("SELECT convert_from(pg_read_binary_file('{}', 0, 8000000, true), 'UTF8')", ArchiveGap::FILE);

@@ -2,11 +2,11 @@
 //! a daemon that starves all the same.
 
 use super::runner::{Context, Task};
-use anyhow::Context as _;
 use pgfo_config::Config;
 use pgfo_postgres::renice_if_overloaded;
 use pgfo_system::blocking::blocking;
 use pgfo_system::finding::{Check, Finding};
+use pgfo_system::proc;
 use pgfo_system::{limited, os};
 use rustix::process::{Pid, getpriority_process};
 use slog::{Logger, warn};
@@ -75,12 +75,8 @@ pub(crate) struct PriorityWatch {
 
 impl PriorityWatch {
     fn measure(&mut self) -> anyhow::Result<()> {
-        // A kernel can be built without these statistics.
-        let Some(counters) = os::if_there(limited::read_to_string("/proc/self/schedstat"))? else {
-            return Ok(());
-        };
-        let waited =
-            Duration::from_nanos(counters.split(' ').nth(1).context("a counter is missing")?.parse()?);
+        let Some(counters) = proc::own_scheduler_counters()? else { return Ok(()) };
+        let waited = Duration::from_nanos(counters.run_delay);
         let now = Instant::now();
         if let Some((since, before)) = self.waited.replace((now, waited))
             && waited.saturating_sub(before) > (now - since).max(self.interval()) / 2

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const STAY: &str = "to stay asynchronous, run `pgfo replication asynchronous`";
 
-/// Asks a member whether the cluster may change to the default mode. An earlier release does not know this call.
+/// Asks a member whether the cluster may change to the default mode. Release 0.6.0 does not know this call.
 #[derive(Serialize, Deserialize)]
 struct InspectDefaultMode {}
 

@@ -4,7 +4,6 @@
 use actix::Addr;
 use anyhow::Context as _;
 use pgfo_actors::{GuardReached, GuardSeen, PostgresController};
-use pgfo_config::Unit;
 use pgfo_config::{Config, FencingMode};
 use pgfo_core::Nanos;
 use pgfo_postgres::guard::protocol::Request;
@@ -108,15 +107,10 @@ pub(crate) async fn set_reserve(config: &Config, seen: &GuardSeen, reserve: Nano
             send_reserve(&config.node.run_directory, reserve, RESERVE_ANSWER_MAX).await
         }
     };
-    let reload = config.placement.systemctl("reload", Unit::Guard);
-    set.with_context(|| {
-        format!(
-            "the guard does not accept another fencing.reserve; if it runs an earlier release, run {reload}"
-        )
-    })
+    set.context("the guard does not accept another fencing.reserve")
 }
 
-/// Uses a connection of its own, because a guard of an earlier release closes it.
+/// Uses a connection of its own, because the controller may not have reached the guard yet.
 async fn send_reserve(run_dir: &Path, reserve: Nanos, within: Duration) -> Result<(), GuardError> {
     let (client, _events) = GuardClient::connect(run_dir).await?;
     client.set_reserve(reserve, within).await

@@ -14,7 +14,6 @@ use pgfo_host::http_settings::ServerSettings;
 use pgfo_set_up::systemd;
 use pgfo_system::control::{Subscriber, SubscriberProblem};
 use pgfo_system::finding::{Check, Finding, Findings};
-use pgfo_system::os::if_there;
 use slog::{Logger, warn};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -53,12 +52,6 @@ pub(crate) struct HttpKeeper {
 
 impl HttpKeeper {
     pub(crate) async fn run(self) {
-        // A server that an earlier daemon started exits when its lock file is gone. The other failover manager may need the port.
-        let lock = HttpLock::path(&self.config.borrow().node.run_directory);
-        let is_shadow = self.config.borrow().shadow;
-        if is_shadow && let Err(why) = if_there(tokio::fs::remove_file(lock).await) {
-            warn!(self.logger, "could not end the HTTP server of an earlier daemon"; "why" => %why);
-        }
         let is_packaged =
             systemd::runs_this_process() && self.path == self.config.borrow().placement.config();
         let trigger = std::env::var_os(TRIGGER_VARIABLE).filter(|_| is_packaged).map(PathBuf::from);

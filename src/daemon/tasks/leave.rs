@@ -6,8 +6,8 @@ use pgfo_config::Config;
 use pgfo_set_up::files;
 use pgfo_set_up::migration::Migration;
 use pgfo_set_up::systemd;
-
 use pgfo_system::control::ControlError;
+use pgfo_system::os::write_whole;
 use std::time::Duration;
 
 /// `pgfo.service` sets this variable to a file. `pgfo-leave.path` starts its unit whenever that file is written.
@@ -31,7 +31,9 @@ pub(crate) fn serve(call: &Leave, config: &Config) -> Result<Leaving, ControlErr
     })?;
     let has_former_manager = Migration::exists(&config.placement);
     if !call.dry_run {
-        std::fs::write(trigger, if call.hands_back && has_former_manager { "hand-back" } else { "" })
+        // systemd starts the unit as soon as the file exists, so the file must appear with its contents.
+        let word = if call.hands_back && has_former_manager { "hand-back" } else { "" };
+        write_whole(trigger.as_ref(), word.as_bytes(), 0o600)
             .map_err(|why| refusal(format!("it could not ask systemd: {why}")))?;
     }
     let age = last_checked(config).and_then(|at| at.elapsed().ok());

@@ -29,7 +29,6 @@ pub(super) mod renewed_files;
 pub(super) mod reserve;
 pub(super) mod restartpoints;
 pub(super) mod runner;
-pub(super) mod shadow;
 pub(super) mod slot_sync;
 pub(super) mod stall_history;
 pub(super) mod standby_settings;

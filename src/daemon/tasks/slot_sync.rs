@@ -292,7 +292,7 @@ fn witness_without_slot(name: &str) -> Finding {
     let what = format!(
         "{name} streams without a replication slot, so logical decoding would wait while only {name} confirms commits"
     );
-    let remedy = format!("make room in max_replication_slots here, and restart or upgrade pgfo on {name}");
+    let remedy = format!("make room in max_replication_slots here, and restart pgfo on {name}");
     Finding::new(Check::LogicalSlotWaits, what, remedy)
 }
 

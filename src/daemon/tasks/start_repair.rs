@@ -48,9 +48,6 @@ pub(crate) async fn run(config: watch::Receiver<Config>, view: watch::Receiver<M
 }
 
 fn is_needed(view: &MemberView) -> bool {
-    let is_managed = view.settings.automatic
-        && !view.settings.is_shadow()
-        && view.pause_known().is_none()
-        && !view.has_left(view.me());
+    let is_managed = view.settings.automatic && view.pause_known().is_none() && !view.has_left(view.me());
     is_managed && (view.local.runs == Some(false) || view.sessionless().is_some()) && view.quorum_holds_down()
 }

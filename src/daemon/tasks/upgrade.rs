@@ -59,7 +59,7 @@ pub(crate) async fn serve(
     let (begun, own) = (Rc::new(Notify::new()), config.clone());
     let (notifier, names) = (Rc::clone(&begun), calls.clone());
     calls.serve(move |from, call: BeginStep| {
-        info!(logger, "a step of a major upgrade begins"; "step" => call.step.name(), "caller" => names.name_of(from));
+        info!(logger, "a step of a major upgrade begins"; "step" => %call.step, "caller" => names.name_of(from));
         let (config, path, notifier) = (own.clone(), path.clone(), Rc::clone(&notifier));
         async move { or_refuse(move || begin(&config, &path, &call)).await.inspect(|()| notifier.notify_one()) }
     });

@@ -7,9 +7,10 @@ use pgfo_config::Config;
 use pgfo_core::MemberView;
 use pgfo_events::{ClientAccess, MemberId};
 use pgfo_system::blocking::blocking;
+use pgfo_system::proc::{self, TcpNetEntry, TcpState};
 use slog::{Logger, warn};
-use std::io::{self, BufRead as _, BufReader};
-use std::net::{IpAddr, SocketAddr};
+use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -17,8 +18,8 @@ use tokio::sync::watch;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A longer list would not fit into a report.
 const CLIENTS_MAX: usize = 15_000;
-/// The kernel's codes for `ESTABLISHED`, `FIN_WAIT1` and `LAST_ACK`. In each of these states, the client may still be waiting.
-const OPEN_STATES: [&str; 3] = ["01", "04", "09"];
+/// In each of these states, the client may still be waiting.
+const OPEN_STATES: [TcpState; 3] = [TcpState::Established, TcpState::FinWait1, TcpState::LastAck];
 
 /// The clients of PostgreSQL, and those of other services on the address, such as a pooler, each with the service's port.
 type Clients = (Vec<SocketAddr>, Vec<(u16, SocketAddr)>);
@@ -91,15 +92,11 @@ fn is_serving(view: &MemberView) -> bool {
 
 /// Returns the clients that are connected to the address of `server`, sorted.
 fn clients_of(server: SocketAddr) -> io::Result<Clients> {
-    let table = if server.is_ipv4() { "/proc/self/net/tcp" } else { "/proc/self/net/tcp6" };
+    let table = if server.is_ipv4() { "tcp" } else { "tcp6" };
     let (mut clients, mut others) = Clients::default();
-    for line in BufReader::new(std::fs::File::open(table)?).lines() {
-        let line = line?;
-        if let [_, local, remote, state] = line.split_whitespace().take(4).collect::<Vec<_>>()[..]
-            && OPEN_STATES.contains(&state)
-            && let Some((local, remote)) = endpoint(local).zip(endpoint(remote))
-            && local.ip() == server.ip()
-        {
+    for socket in proc::tcp_sockets("self", table)? {
+        let TcpNetEntry { local_address: local, remote_address: remote, state, .. } = socket?;
+        if OPEN_STATES.contains(&state) && local.ip() == server.ip() {
             match local.port() {
                 port if port == server.port() => clients.push(remote),
                 port => others.push((port, remote)),
@@ -115,18 +112,6 @@ fn clients_of(server: SocketAddr) -> io::Result<Clients> {
     // These entries are longer.
     others.truncate((CLIENTS_MAX - clients.len()) * 2 / 3);
     Ok((clients, others))
-}
-
-/// Parses an address of the kernel's table, which consists of 32-bit words in the byte order of this host.
-fn endpoint(text: &str) -> Option<SocketAddr> {
-    let (address, port) = text.split_once(':')?;
-    let word = |at| Some(u32::from_str_radix(address.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
-    let bytes = (0..address.len()).step_by(8).map(word).collect::<Option<Vec<_>>>()?.concat();
-    let ip = match <[u8; 4]>::try_from(&bytes[..]) {
-        Ok(octets) => IpAddr::from(octets),
-        Err(_) => IpAddr::from(<[u8; 16]>::try_from(&bytes[..]).ok()?),
-    };
-    Some(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?))
 }
 
 #[cfg(test)]

@@ -73,6 +73,15 @@ impl Situation {
         }
     }
 
+    /// Returns whether this is the same run of a standby under the same primary, whether it streams or not.
+    fn continues(self, before: Self) -> bool {
+        let run = |situation| match situation {
+            Self::Standby { term, started, .. } => Some((term, started)),
+            Self::Unclear | Self::Primary(_) | Self::Stopped => None,
+        };
+        run(self).is_some() && run(self) == run(before)
+    }
+
     async fn ended(self, mut view: watch::Receiver<MemberView>) {
         if view.wait_for(|view| Self::of(view) != self).await.is_err() {
             std::future::pending().await
@@ -139,8 +148,13 @@ impl Task for Verifier {
 
     async fn round(&mut self, context: &Context) -> anyhow::Result<Vec<Finding>> {
         let situation = Situation::of(&context.view.borrow());
-        if std::mem::replace(&mut self.situation, situation) != situation {
-            (self.knows_run, self.rechecked, self.failure, self.due) = (false, None, None, Instant::now());
+        let before = std::mem::replace(&mut self.situation, situation);
+        if situation != before {
+            self.knows_run = false;
+            self.rechecked = None;
+            self.due = Instant::now();
+            // The loss of the primary ends the stream, and must not lower the rank of a standby that could never be compared.
+            self.failure.take_if(|failure| !(failure.why.is::<Impossible>() && situation.continues(before)));
             // The standbys' earlier passes have not compared them with this member.
             self.saved.overflowed_at = self.saved.overflowed_at.map(|_| unix_now());
         }

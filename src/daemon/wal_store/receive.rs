@@ -87,10 +87,7 @@ enum Interruption {
 
 impl From<LinkError> for Interruption {
     fn from(error: LinkError) -> Self {
-        match error.is_missing_file() {
-            true => Self::Removed,
-            false => Self::Link(error),
-        }
+        if error.is_missing_file() { Self::Removed } else { Self::Link(error) }
     }
 }
 

@@ -5,8 +5,6 @@ use super::Units;
 use super::drop_in::RUNTIME_UNITS;
 use anyhow::{Context as _, ensure};
 use pgfo_config::Placement;
-use pgfo_postgres::guard::procs::name_and_parent;
-use pgfo_postgres::guard::protocol::ProcessId;
 use pgfo_set_up::files::{self, Owner};
 use pgfo_set_up::instance::Instance;
 use pgfo_set_up::migration::PostgresUnit;
@@ -15,6 +13,7 @@ use pgfo_set_up::settings::Server;
 use pgfo_set_up::starters::{self, DEBIAN_CLUSTERS, OWN_UNIT, Origin, UNITS};
 use pgfo_set_up::{boot, conf_file, managers, systemd};
 use pgfo_system::os::if_there;
+use pgfo_system::proc;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -178,9 +177,8 @@ fn with_drop_in(unit: &str, settings: &str, job: &str) -> anyhow::Result<()> {
 
 /// The temporary start command: moves a postmaster and its children into the control groups of this process.
 pub fn take(postmaster: i32) -> anyhow::Result<()> {
-    let groups = fs::read_to_string("/proc/self/cgroup").context("could not read the control groups")?;
-    let files = groups.lines().filter_map(|line| {
-        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+    let groups = proc::control_groups("self").context("could not read the control groups")?;
+    let files = groups.iter().filter_map(|(controllers, path)| {
         let mounts = if controllers.is_empty() {
             vec!["unified", ""]
         } else {
@@ -199,8 +197,8 @@ pub fn take(postmaster: i32) -> anyhow::Result<()> {
             if_there(fs::write(file, pid.to_string()))
                 .with_context(|| format!("could not move process {pid} to {}", file.display()))?;
         }
-        let is_child = |pid: &i32| matches!(name_and_parent(ProcessId(*pid)), Ok(Some((_, parent))) if generation.contains(&parent.0));
-        generation = managers::processes()?.filter(is_child).collect();
+        let children = proc::processes()?.into_iter().filter(|stat| generation.contains(&stat.ppid));
+        generation = children.map(|stat| stat.pid).collect();
     }
     files::write(&pid_file(postmaster), &format!("{postmaster}\n"), 0o644, Owner::ROOT)
 }

@@ -23,10 +23,12 @@ fn all_series() -> String {
             "cluster": "c", "member": "b", "term": 2, "term_seen": 2, "primary": "a", "health": "degraded",
             "out_of_touch": false, "complaints": [], "faults": [fault], "hints": [], "foreseen": [finding, finding],
             "voters": 3, "quorum": 2, "fencing": "guard", "mode": "automatic", "log": "", "stalls": stalls, "sites": sites,
+            "settling": false, "poolers": [],
             "members": [
-                {"name": "a", "role": "primary", "state": "running", "votes": true, "lag_bytes": 0},
-                {"name": "b", "role": "standby", "state": "streaming", "votes": true, "lag_bytes": 7, "electable": true, "data": {}},
-                {"name": "w", "role": "witness", "state": "not heard", "votes": true},
+                {"name": "a", "role": "primary", "state": "running", "votes": true, "lag_bytes": 0, "location": "", "passive": false},
+                {"name": "b", "role": "standby", "state": "streaming", "votes": true, "lag_bytes": 7, "electable": true, "data": {},
+                 "location": "", "passive": false},
+                {"name": "w", "role": "witness", "state": "not heard", "votes": true, "location": "", "passive": false},
             ],
             "replication": {
                 "mode": "quorum", "policy": "strict", "standbys": 1, "copies": 2, "commits_wait": true, "confirming": ["w"],
@@ -36,9 +38,10 @@ fn all_series() -> String {
         },
         "assessment": {
             "level": "warning", "summary": "", "problems": [fault], "expected": [],
-            "failover": {"possible": true, "successor": "b", "loss_bytes": 7},
+            "failover": {"possible": true, "successor": "b", "loss_bytes": 7, "lossless": false, "would_not_start": [], "needs_standbys": false},
             "planned": [{"kind": "rejoin", "what": "", "overdue": true}],
         },
+        "members": [],
         "incidents": {
             "recent": [
                 {"outcome": "switchover", "began_ms": 9_000},

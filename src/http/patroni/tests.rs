@@ -148,7 +148,7 @@ fn listed(member: &Member) -> Value {
         Some(answer) => ("standby", if answer.streaming { "streaming" } else { "not streaming" }),
     };
     let status = json!({
-        "name": member.name, "role": role, "state": state, "timeline": 2, "votes": true,
+        "name": member.name, "role": role, "state": state, "timeline": 2, "votes": true, "location": "", "passive": false,
         "receive_lsn": text(answer.and_then(|it| it.received)),
         "replay_lsn": text(answer.and_then(|it| it.replayed)),
         "lag_bytes": answer.map(|_| 0),

@@ -3,11 +3,9 @@
 
 use super::error::{DemoError, Result};
 use super::wait::{Deadline, poll};
-use pgfo_system::os::ProcessStat;
+use pgfo_system::{proc, raw_text};
 use rustix::process::{Pid, WaitId, WaitIdOptions, WaitOptions};
 use std::collections::BTreeSet;
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -40,18 +38,15 @@ pub(crate) struct Process {
 impl Process {
     /// Reads one process. Returns `None` if the process is gone.
     pub(crate) fn read(pid: i32) -> Option<Self> {
-        let dir = PathBuf::from(format!("/proc/{pid}"));
-        let ProcessStat { state, parent, group, session, .. } = ProcessStat::read(pid).ok()??;
-        let cmdline = pgfo_system::limited::read(dir.join("cmdline")).unwrap_or_default();
-        let arguments = cmdline.split(|b| *b == 0).map(|a| String::from_utf8_lossy(a).into_owned());
+        let proc::Stat { state, ppid: parent, pgrp: group, session, .. } = proc::stat(pid).ok()??;
         Some(Self {
             pid: Pid::from_raw(pid)?,
             state,
             parent,
             group,
             session,
-            cwd: std::fs::read_link(dir.join("cwd")).ok(),
-            arguments: arguments.collect(),
+            cwd: std::fs::read_link(format!("/proc/{pid}/cwd")).ok(),
+            arguments: proc::arguments(pid).unwrap_or_default(),
         })
     }
 
@@ -66,13 +61,10 @@ impl Process {
     /// Returns true if the process inherited the mark of a node below `dir`. The mark is needed because a guard runs in `/`,
     /// and a hook can have any command line.
     fn is_marked(&self, dir: &Path) -> bool {
-        let path = format!("/proc/{}/environ", self.pid.as_raw_nonzero());
         // The environment of another user's process is unreadable, and such a process does not belong to the sandbox.
-        let environment = pgfo_system::limited::read(path).unwrap_or_default();
-        let mut variables = environment.split(|byte| *byte == 0);
-        let mark =
-            variables.find_map(|variable| variable.strip_prefix(NODE_MARK.as_bytes())?.strip_prefix(b"="));
-        mark.is_some_and(|mark| Path::new(OsStr::from_bytes(mark)).starts_with(dir))
+        let environment = proc::environment(self.pid.as_raw_nonzero().get()).unwrap_or_default();
+        let mark = environment.iter().find(|(name, _)| name == NODE_MARK);
+        mark.is_some_and(|(_, mark)| Path::new(&raw_text::os_string(mark)).starts_with(dir))
     }
 
     /// Returns true if the process has `dir` as its working directory.
@@ -100,8 +92,10 @@ fn names(argument: &str, dir: &str) -> bool {
 /// Returns the live processes that run below `dir` or name it, excluding the current process.
 pub(crate) fn below(dir: &Path) -> Vec<Process> {
     let own = i32::try_from(std::process::id()).unwrap_or(0);
-    let pids = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    pids.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok())
+    proc::pids()
+        .into_iter()
+        .flatten()
+        .flatten()
         .filter(|pid| *pid != own)
         .filter_map(Process::read)
         .filter(|process| !process.is_dead() && process.belongs_to(dir))

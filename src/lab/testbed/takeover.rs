@@ -136,7 +136,8 @@ pub fn measure(
         let command = if fault.is_restart() { "restart" } else { "switchover" };
         // The primary decides from the heartbeats that it has received, and a member that has just started has reported little
         // about itself.
-        let how = quiet_dry_run(old, command)?;
+        // Without an estimate, the dry run leaves the buffers dirty.
+        let how = &["--dry-run", "--no-estimate"];
         cluster.wait_until(&format!("a {command} to be possible"), Deadline::secs(30), || {
             order(cluster, old, command, how).map_err(|why| why.to_string())
         })?;
@@ -192,12 +193,6 @@ pub fn measure(
 fn shut_down(primary: &Node) -> Result<()> {
     primary.session()?.query("CHECKPOINT; CHECKPOINT", PLANNED_WITHIN)?;
     primary.stop_postmaster()
-}
-
-/// Returns the options of a dry run that leaves the buffers dirty. In earlier releases, every dry run does.
-fn quiet_dry_run(node: &Node, command: &str) -> Result<&'static [&'static str]> {
-    let has_option = node.pgfo(&[command, "--no-estimate", "--help"], PLANNED_WITHIN)?.status.success();
-    Ok(if has_option { &["--dry-run", "--no-estimate"] } else { &["--dry-run"] })
 }
 
 fn order(cluster: &Cluster, asked: &Node, command: &str, how: &[&str]) -> Result<()> {

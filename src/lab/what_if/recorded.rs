@@ -3,7 +3,7 @@
 
 use super::changes::{Changes, Value};
 use super::window::Window;
-use pgfo_core::{Nanos, Role, States, roles};
+use pgfo_core::{Nanos, Revision, Role, States, roles};
 use pgfo_events::{
     Actor, Deadline, Decision, Event, LeaseAsk, MemberId, Message, Observation, Record, Settings, Unelectable,
 };
@@ -48,6 +48,9 @@ pub(super) enum Measured {
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(super) struct Recorded {
     pub(super) member: String,
+    /// Whether this release lacks the rules or the state with which the member decided. Nothing was compared then.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) not_derived: bool,
     /// The first record that would differ, or that a different record would follow. `None` if nothing differs.
     pub(super) differs_at: Option<u64>,
     pub(super) recorded: Option<Side>,
@@ -75,6 +78,7 @@ pub(super) fn recorded(log: &Gathered, changes: &Changes, window: Window) -> Res
         batch: Vec::new(),
         cut: false,
         is_over: false,
+        not_derived: false,
         words: None,
     };
     let options = AuditOptions { all: false, story: false, receipts: false };
@@ -83,7 +87,7 @@ pub(super) fn recorded(log: &Gathered, changes: &Changes, window: Window) -> Res
     let member = log.audit().member().unwrap_or("?").to_owned();
     let difference = feed.what_if.take().and_then(WhatIf::finish);
     let Some(difference) = difference else {
-        return Ok(Recorded { member, ..Recorded::default() });
+        return Ok(Recorded { member, not_derived: feed.not_derived, ..Recorded::default() });
     };
     let (recorded, what_if) = match feed.words.take() {
         Some(words) => words,
@@ -93,6 +97,7 @@ pub(super) fn recorded(log: &Gathered, changes: &Changes, window: Window) -> Res
     let differs_at = difference.recorded.as_ref().or(difference.altered.as_ref()).map(|t| t.seq.0);
     Ok(Recorded {
         member,
+        not_derived: false,
         differs_at,
         recorded,
         what_if,
@@ -144,6 +149,8 @@ struct Feed<'a> {
     cut: bool,
     /// Whether the rest of the log is irrelevant to this incident.
     is_over: bool,
+    /// Whether the comparison has ended at a record whose decisions this release cannot derive.
+    not_derived: bool,
     /// The description of the first difference. It is rendered while `memory` is still at that point of the log.
     words: Option<(Option<Side>, Option<Side>)>,
 }
@@ -158,6 +165,12 @@ impl Feed<'_> {
                 self.past = Some(states.clone());
             }
             Seen::Record(record) => self.see(record),
+            Seen::Stored(states) => {
+                self.finish_batch();
+                if let Some(past) = &mut self.past {
+                    past.clone_from(states);
+                }
+            }
             Seen::Skipped { .. } => unreachable!("the whole log is read"),
         }
     }
@@ -179,6 +192,18 @@ impl Feed<'_> {
             event: Event::Observed(decision),
         }]);
         self.what_if = Some(WhatIf::new(states.roles(), altered.roles(), TERMS));
+    }
+
+    fn can_derive(&self, first: &Record) -> bool {
+        if self.past.as_ref().is_some_and(|past| past.is_inherited) {
+            return false;
+        }
+        match &first.event {
+            Event::Observed(Observation::ProcessStarted(start)) => {
+                Revision::new(start.core_revision).has_rules()
+            }
+            _ => self.past.as_ref().is_none_or(|past| past.view.revision.has_rules()),
+        }
     }
 
     /// Applies a batch from before the incident, when nothing is changed yet.
@@ -205,13 +230,16 @@ impl Feed<'_> {
         let Some(first) = batch.first() else { return };
         let at = self.log.common(first.seq, first.wall);
         self.is_over |= at >= self.window.until || self.reports_excluded_takeover(first);
-        if self.is_over {
+        if self.is_over || self.not_derived {
             return;
         }
         // A clock that is set back must not restart the comparison.
         let is_past = self.what_if.is_none() && at < self.window.from;
         if is_past {
             self.fold(&batch);
+        } else if !self.can_derive(first) {
+            self.not_derived = true;
+            return;
         } else if let Some(past) = self.past.take() {
             self.begin(&past);
         }

@@ -58,6 +58,9 @@ fn one(case: &Case, out: &mut impl Write) -> io::Result<()> {
 
 fn recorded(part: &Recorded, out: &mut impl Write) -> io::Result<()> {
     let member = printable(&part.member);
+    if part.not_derived {
+        return writeln!(out, "  {member}: not replayed: this needs the release that recorded the incident");
+    }
     let Some(at) = part.differs_at else {
         return writeln!(out, "  {member}: every decision would have been the same");
     };

@@ -1,12 +1,13 @@
 //! Audits one log: derives every decision again from the settings and observations in the log, and produces the text lines on
-//! the way. The audit must survive a role that panics.
+//! the way. It derives a decision only with the rules and the state that the daemon had, and counts the other decisions. The audit must
+//! survive a role that panics.
 
 use crate::retention::open_state;
 use crate::{Checkpoint, Damage};
-use pgfo_core::{CORE_REVISION, Role, States, roles};
+use pgfo_core::{CORE_REVISION, Revision, Role, States, roles};
 use pgfo_events::{
-    Actor, BootId, Decision, Event, Incarnation, MemberId, Observation, ProcessIdentity, ProcessStart,
-    Record, Settings, SystemId,
+    Actor, BootId, Capabilities, Decision, Event, Incarnation, MemberId, Observation, ProcessIdentity,
+    ProcessStart, Record, Settings, SystemId,
 };
 use pgfo_replay::{Auditor, BootNanos, Divergence, Ensemble, Seq, WallNanos};
 use pgfo_story::{Folded, Line, StoryMemory, describe, describe_record};
@@ -67,11 +68,23 @@ pub struct Deviation {
     pub revision: u32,
 }
 
+/// The decisions of one release that were not derived again.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+pub struct Underived {
+    /// The release that recorded them.
+    pub version: String,
+    pub core_revision: u32,
+    pub decisions: u64,
+}
+
 /// The result of an audit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[display(rename_all = "kebab-case")]
 pub enum Verdict {
     /// No record is damaged, and every derived decision equals the recorded one.
     Identical,
+    /// No record is damaged, but this release can derive none of the decisions.
+    NotDerived,
     Diverged,
     /// Some decisions differ, but another core revision recorded them.
     DivergedFromOtherRevision,
@@ -80,14 +93,9 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// Returns the machine-readable name.
-    pub const fn word(self) -> &'static str {
-        match self {
-            Self::Identical => "identical",
-            Self::Diverged => "diverged",
-            Self::DivergedFromOtherRevision => "diverged-from-other-revision",
-            Self::Unreadable => "unreadable",
-        }
+    /// Returns whether the audit found nothing against the log.
+    pub const fn is_sound(self) -> bool {
+        matches!(self, Self::Identical | Self::NotDerived)
     }
 }
 
@@ -99,6 +107,8 @@ pub(super) enum Item {
         records: RangeInclusive<Seq>,
         states: Box<States>,
     },
+    /// The stored state after the last record that was read.
+    Stored(Box<States>),
 }
 
 /// Records that an audit did not read.
@@ -136,6 +146,8 @@ pub struct Audit {
     pub last: Option<(Seq, WallNanos)>,
     /// The number of decisions that were derived again and compared.
     pub decisions_checked: u64,
+    /// The other decisions that were read, in order of appearance.
+    pub underived: Vec<Underived>,
     /// The first differences, at most [`DIVERGENCES_KEPT_MAX`].
     pub divergences: Vec<Deviation>,
     pub divergence_count: u64,
@@ -196,11 +208,16 @@ impl Audit {
     }
 
     pub fn verdict(&self) -> Verdict {
-        match (self.damage.is_some() || self.headless, self.divergence_count, self.own_revision_diverged) {
-            (true, ..) => Verdict::Unreadable,
-            (false, 0, _) => Verdict::Identical,
-            (false, _, true) => Verdict::Diverged,
-            (false, _, false) => Verdict::DivergedFromOtherRevision,
+        if self.damage.is_some() || self.headless {
+            Verdict::Unreadable
+        } else if self.own_revision_diverged {
+            Verdict::Diverged
+        } else if self.divergence_count > 0 {
+            Verdict::DivergedFromOtherRevision
+        } else if self.decisions_checked == 0 && !self.underived.is_empty() {
+            Verdict::NotDerived
+        } else {
+            Verdict::Identical
         }
     }
 }
@@ -210,16 +227,7 @@ pub fn audit_reader(reader: impl Iterator<Item = Result<Record, Damage>>, option
     audit_with(reader, options, roles)
 }
 
-/// Like [`audit_reader`], for a log that begins after `checkpoint`, if one is given.
-pub fn audit_from(
-    checkpoint: Option<&Checkpoint>,
-    reader: impl Iterator<Item = Result<Record, Damage>>,
-    options: AuditOptions,
-) -> Audit {
-    audit_items(checkpoint, reader.map(Item::Read), options)
-}
-
-/// Like [`audit_from`], for a log of which parts may be skipped.
+/// Like [`audit_reader`], for a log that may begin after a checkpoint, and of which parts may be skipped.
 pub(super) fn audit_items(
     checkpoint: Option<&Checkpoint>,
     items: impl Iterator<Item = Item>,
@@ -248,10 +256,16 @@ pub fn audit_with(
 struct Auditing<F> {
     options: AuditOptions,
     machines: F,
+    /// `None` while the state of the daemon is unknown.
     auditor: Option<Auditor<Role>>,
+    /// Whether the daemon may have had another state or further rules. A difference then proves nothing, so its batch counts as not
+    /// derived. That lasts until a stored checkpoint provides the daemon's own state.
+    is_approximate: bool,
     batch: Vec<Record>,
     found: Vec<Divergence<Event>>,
     memory: StoryMemory,
+    /// The release and the core revision of the current process.
+    version: String,
     revision: u32,
     /// The process that each peer named in its last handshake.
     peers: Vec<Option<ProcessIdentity>>,
@@ -266,8 +280,10 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
             machines,
             auditor: None,
             batch: Vec::new(),
+            is_approximate: false,
             found: Vec::new(),
             memory,
+            version: String::new(),
             revision: CORE_REVISION,
             peers: Vec::new(),
             audit: Audit::default(),
@@ -280,6 +296,13 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
                 Item::Read(Ok(record)) => self.take(record),
                 Item::Read(Err(damage)) => self.audit.damage = Some(damage),
                 Item::Skipped { records, states } => self.skip(&records, &states),
+                Item::Stored(states) => {
+                    self.finish(true);
+                    // A derivation that is under way trusts less than one that begins here.
+                    if self.auditor.is_none() || self.is_approximate {
+                        self.derive_from(&states);
+                    }
+                }
             }
         }
         self.end()
@@ -289,7 +312,7 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
     fn resume(&mut self, states: &States) {
         let (audit, view) = (&mut self.audit, &states.view);
         if let Some(start) = &states.start {
-            self.revision = start.core_revision;
+            (self.version, self.revision) = (start.version.clone(), start.core_revision);
             audit.versions.push(start.version.clone());
             audit.revisions.push(start.core_revision);
             audit.incarnations.push(start.process.incarnation);
@@ -302,7 +325,12 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
             note(&mut audit.system_ids, announced.system_id);
         }
         self.memory.resume(&view.settings, view.announced().map(|a| (a.primary, a.term)));
+        self.derive_from(states);
+    }
+
+    fn derive_from(&mut self, states: &States) {
         self.auditor = Some(Auditor::new(states.roles()));
+        self.is_approximate = states.is_inherited;
     }
 
     /// Continues after a quiet period, in which no process started and no peer connected.
@@ -311,8 +339,7 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
         let (first, last) = (*records.start(), *records.end());
         let total = self.audit.records_skipped() + (last.0 + 1 - first.0);
         self.audit.skipped.push(Skipped { first, last, total });
-        let before = self.auditor.replace(Auditor::new(states.roles()));
-        self.audit.decisions_checked += before.as_ref().map_or(0, Auditor::decisions_checked);
+        self.derive_from(states);
     }
 
     fn take(&mut self, record: Record) {
@@ -326,7 +353,6 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
         // Damage may have truncated the last batch, so decisions that are missing from it are not a divergence.
         let whole = self.audit.damage.is_none();
         self.finish(whole);
-        self.audit.decisions_checked += self.auditor.as_ref().map_or(0, Auditor::decisions_checked);
         add(&mut self.audit.folded, self.memory.take_folded());
         self.audit
     }
@@ -338,7 +364,7 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
         if self.audit.records == 0 {
             self.audit.first = Some((first.seq, first.wall));
             let starts = matches!(first.event, Event::Observed(Observation::ProcessStarted(_)));
-            self.audit.headless = self.auditor.is_none() && !starts;
+            self.audit.headless = self.audit.settings.is_none() && !starts;
         }
         self.audit.records += batch.len() as u64;
         for record in &batch {
@@ -375,7 +401,7 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
     fn start(&mut self, start: &ProcessStart, seq: Seq) {
         let audit = &mut self.audit;
         audit.starts += 1;
-        self.revision = start.core_revision;
+        (self.version, self.revision) = (start.version.clone(), start.core_revision);
         note(&mut audit.versions, start.version.clone());
         note(&mut audit.revisions, start.core_revision);
         note(&mut audit.incarnations, start.process.incarnation);
@@ -383,7 +409,7 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
         self.peers = vec![None; start.settings.members.len()];
         let begins = audit.first.is_some_and(|(first, _)| first == seq);
         // The state machines receive later process starts as ordinary events.
-        if begins && self.auditor.is_none() {
+        if begins && audit.settings.is_none() {
             self.auditor = Some(Auditor::new((self.machines)(&start.settings)));
         }
         audit.settings = Some(start.settings.clone());
@@ -393,9 +419,27 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
         if self.audit.derived_until.is_some() {
             return;
         }
-        let Some(auditor) = &mut self.auditor else { return };
+        // The last release had further rules for a member without the capabilities that this one requires.
+        let meets_older_member = matches!(
+            batch[0].event,
+            Event::Observed(Observation::PeerCapabilities { capabilities, .. }) if !capabilities.includes(Capabilities::BASELINE)
+        );
+        let has_rules = Revision::new(self.revision).has_rules();
+        self.is_approximate |= meets_older_member || !has_rules;
+        let decisions = batch.iter().filter(|record| record.cause.is_some()).count() as u64;
+        let Some(auditor) = &mut self.auditor else { return self.count_underived(decisions) };
         let found = &mut self.found;
-        let checked = catch_unwind(AssertUnwindSafe(|| auditor.check(batch, found)));
+        let check = || if has_rules { auditor.check(batch, found) } else { auditor.fold(batch) };
+        let checked = catch_unwind(AssertUnwindSafe(check));
+        let is_reproduced = has_rules && checked.is_ok() && self.found.is_empty();
+        if self.is_approximate && !is_reproduced {
+            if checked.is_err() {
+                self.auditor = None;
+            }
+            self.found.clear();
+            return self.count_underived(decisions);
+        }
+        self.audit.decisions_checked += decisions;
         if let Err(panic) = checked {
             let (seq, cause) = (batch[0].seq, batch[0].seq);
             let derived = Some(format!("a role panicked: {}", panic_text(panic.as_ref())));
@@ -411,6 +455,21 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
             self.count(deviation);
         }
         self.found = found;
+    }
+
+    fn count_underived(&mut self, decisions: u64) {
+        if decisions == 0 || self.audit.headless {
+            return;
+        }
+        let (version, core_revision) = (&self.version, self.revision);
+        let underived = &mut self.audit.underived;
+        match underived
+            .iter_mut()
+            .find(|known| (&known.version, known.core_revision) == (version, core_revision))
+        {
+            Some(known) => known.decisions += decisions,
+            None => underived.push(Underived { version: version.clone(), core_revision, decisions }),
+        }
     }
 
     fn count(&mut self, deviation: Deviation) {

@@ -16,7 +16,7 @@ pub mod sets;
 mod skim;
 
 pub use audit::{
-    Audit, AuditOptions, DIVERGENCES_KEPT_MAX, Deviation, Receipt, Skipped, StoryLine, Verdict, audit_from,
+    Audit, AuditOptions, DIVERGENCES_KEPT_MAX, Deviation, Receipt, Skipped, StoryLine, Underived, Verdict,
     audit_reader, audit_with,
 };
 pub use merge::{Timeline, TimelineEntry, merge};

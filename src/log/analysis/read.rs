@@ -27,6 +27,8 @@ pub enum Seen<'a> {
         after: Seq,
         states: &'a States,
     },
+    /// The stored state after the last record.
+    Stored(&'a States),
 }
 
 /// Audits the log at `path`, and passes every item that is read to `see`.
@@ -51,6 +53,7 @@ pub(super) fn audit_without(
     let items = progress.watch(skim).inspect(|item| match item {
         Item::Read(Ok(record)) => see(Seen::Record(record)),
         Item::Read(Err(_)) => {}
+        Item::Stored(states) => see(Seen::Stored(states)),
         Item::Skipped { records, states } => see(Seen::Skipped { after: Seq(records.start().0 - 1), states }),
     });
     Ok(audit_items(checkpoint.as_ref(), items, options))

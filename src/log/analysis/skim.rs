@@ -6,6 +6,7 @@ use super::live;
 use super::moment::Bound;
 use crate::retention::{QuietPeriod, open_state, quiet_periods};
 use crate::{Checkpoint, Damage, DamageKind, Hash, LogReader, ReadError};
+use pgfo_core::Revision;
 use pgfo_events::Event;
 use pgfo_replay::Seq;
 use std::collections::VecDeque;
@@ -41,6 +42,10 @@ pub(super) struct Skim {
     first: Seq,
     /// The number and hash of the last record that was read or skipped.
     position: Option<(Seq, Hash)>,
+    /// The first checkpoint in the index whose core revision this release has the rules of.
+    indexed: Option<Checkpoint>,
+    /// The stored state after the last record that was read.
+    stored: Option<Item>,
 }
 
 impl Skim {
@@ -48,6 +53,8 @@ impl Skim {
     pub(super) fn open(path: &Path, unwanted: impl Fn(&QuietPeriod) -> bool) -> Result<Self, ReadError> {
         // Without its index, the whole log is read.
         let mut periods = quiet_periods(path).unwrap_or_default();
+        let mut checkpoints = periods.iter().filter_map(|period| period.checkpoint(path));
+        let indexed = checkpoints.find(|checkpoint| Revision::new(checkpoint.core_revision).has_rules());
         periods.retain(unwanted);
         let skip = |adjacent: &[QuietPeriod]| {
             let (last, sealed) = adjacent.iter().rev().find_map(|it| Some((it.last, it.sealed(path)?)))?;
@@ -60,7 +67,7 @@ impl Skim {
             None => (LogReader::open(path)?, Source::Files),
         };
         let (first, position) = (reader.first(), reader.position());
-        Ok(Self { path: path.to_owned(), reader, source, skips, first, position })
+        Ok(Self { path: path.to_owned(), reader, source, skips, first, position, indexed, stored: None })
     }
 
     /// Returns the initial checkpoint of a log whose oldest records were removed. Call this before the first item is read.
@@ -88,6 +95,14 @@ impl Skim {
         is_confirmed.then_some(Item::Skipped { records: first..=checkpoint.seq, states })
     }
 
+    fn stored_state(&self) -> Option<Item> {
+        let indexed =
+            self.indexed.as_ref().filter(|indexed| Some((indexed.seq, indexed.hash)) == self.position);
+        // The audit counts the decisions that it cannot derive without this state.
+        let states = open_state(self.reader.checkpoint_here().or(indexed)?).ok()?;
+        Some(Item::Stored(Box::new(states)))
+    }
+
     /// Asks the daemon for the records after a position, and returns whether it has sent them.
     fn request_after(&mut self, position: (Seq, Hash)) -> bool {
         let from = position.0.next();
@@ -106,12 +121,16 @@ impl Iterator for Skim {
     type Item = Item;
 
     fn next(&mut self) -> Option<Item> {
+        if self.stored.is_some() {
+            return self.stored.take();
+        }
         loop {
             match self.reader.next() {
                 Some(Ok(record)) => {
                     self.position = self.reader.position();
                     let begins_batch = record.cause.is_none() && record.seq > self.first;
                     let skipped = if begins_batch { self.skip_from(record.seq) } else { None };
+                    self.stored = self.stored_state();
                     return Some(skipped.unwrap_or(Item::Read(Ok(record))));
                 }
                 Some(Err(damage)) => {

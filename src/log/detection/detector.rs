@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const QUIET_NANOS: i64 = 15_000_000_000;
 
 /// How an incident ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub enum Outcome {
     /// Another member is the primary now.
     Failover,
@@ -30,17 +31,6 @@ impl Outcome {
     /// All outcomes.
     pub const ALL: [Self; 5] =
         [Self::Failover, Self::Reelected, Self::Refused, Self::Unresolved, Self::Switchover];
-
-    /// Returns the word that is used in the incident's file name.
-    pub const fn word(self) -> &'static str {
-        match self {
-            Self::Failover => "failover",
-            Self::Reelected => "reelected",
-            Self::Refused => "refused",
-            Self::Unresolved => "unresolved",
-            Self::Switchover => "switchover",
-        }
-    }
 }
 
 /// What happened to one primary, according to the records seen so far.

@@ -127,6 +127,11 @@ pub fn cut(path: &Path, span: Span, out: &mut impl Write) -> Result<Exported, Cu
         if seq >= span.first {
             break;
         }
+        // A stored state is the one that the daemon had, even if this release lacks the rules of the earlier records.
+        if let Some(Ok(stored)) = reader.checkpoint_here().map(open_state) {
+            folding.states = Some(stored);
+            batch.clear();
+        }
     }
     drop(reader);
     let mut reader = LogReader::<Event>::open(path)?;

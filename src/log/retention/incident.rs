@@ -35,7 +35,7 @@ impl IncidentName {
     }
 
     pub fn file_name(&self) -> String {
-        format!("{PREFIX}-{}-t{}-{}.{ENDING}", self.time, self.term, self.outcome.word())
+        format!("{PREFIX}-{}-t{}-{}.{ENDING}", self.time, self.term, self.outcome)
     }
 
     /// Parses a file name. Returns `None` if it is not the name of an incident file.
@@ -43,7 +43,7 @@ impl IncidentName {
         let stem = file_name.strip_suffix(ENDING)?.strip_suffix('.')?;
         let mut parts = stem.split('-');
         let (prefix, time, term, word) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
-        let outcome = Outcome::ALL.into_iter().find(|outcome| outcome.word() == word)?;
+        let outcome = Outcome::ALL.into_iter().find(|outcome| outcome.to_string() == word)?;
         let name = Self { time: time.to_owned(), term: Term(term.strip_prefix('t')?.parse().ok()?), outcome };
         (prefix == PREFIX && parts.next().is_none() && name.file_name() == file_name).then_some(name)
     }

@@ -45,7 +45,10 @@ impl Indexer {
             self.search = Some((states, search));
             return Ok(false);
         }
-        let until = flushed.min(Seq(search.next.0 + STEP_RECORDS_MAX));
+        // The state after a boundary is the stored one, which a fold of the earlier records need not reach.
+        let boundaries = log.boundaries().map_err(|error| error.to_string())?;
+        let boundary = boundaries.iter().map(|stored| stored.seq).rfind(|seq| *seq >= search.next);
+        let until = flushed.min(Seq(search.next.0 + STEP_RECORDS_MAX)).min(boundary.unwrap_or(flushed));
         let mut records = log.records(search.next);
         let folded =
             fold_all(&mut states, &mut records, until, |batch, at, states| search.see(batch, at, states));
@@ -54,7 +57,8 @@ impl Indexer {
             return Err(format!("could not index the event log: {damage}"));
         }
         let written = search.write(log).and_then(|()| remove_expired(log));
-        self.search = Some((states, search));
+        self.search =
+            Some(if boundary == Some(until) { begin_after(log, settings, until)? } else { (states, search) });
         written.map(|()| true).map_err(index_error)
     }
 }

@@ -8,8 +8,8 @@ use super::indexer::Indexer;
 use super::recover::{fold_all, states_at};
 use super::state::{LogPoint, seal_state};
 use super::watcher::{IncidentWatcher, Window};
-use crate::{EventLog, ExportError, UpkeepError};
-use pgfo_core::States;
+use crate::{EventLog, ExportError, Occasion, UpkeepError};
+use pgfo_core::{Revision, States};
 use pgfo_events::{Event, Incarnation, Settings};
 use pgfo_replay::Seq;
 use pgfo_system::os;
@@ -26,8 +26,6 @@ use tokio::sync::watch;
 const PACE: Duration = Duration::from_secs(5);
 /// A checkpoint is written after this many records, which is about half an hour. This limits how much a start has to fold.
 const CHECKPOINT_RECORDS: u64 = 20_000;
-/// At shutdown, no checkpoint is written for fewer records than this.
-const LAST_RECORDS_MIN: u64 = 1_000;
 /// The maximum number of incidents that wait for another write attempt. Older ones are dropped with a warning.
 const PENDING_MAX: usize = 16;
 
@@ -125,8 +123,10 @@ struct Following {
     place: LogPoint,
     watcher: IncidentWatcher,
     indexer: Indexer,
-    /// The newest checkpoint that is on disk.
+    /// The newest checkpoint outside an incident that is on disk.
     kept: Seq,
+    /// The last record before this release's core revision began, until the state after it is on disk.
+    boundary: Option<Seq>,
     pending: Vec<Window>,
     retained: Option<Instant>,
     /// The last problem that was logged, so that it is not logged again in every round.
@@ -136,9 +136,8 @@ struct Following {
 impl Following {
     fn begin(config: KeeperConfig) -> Result<Self, String> {
         let origin = config.log.origin();
-        // Start from the newest checkpoint, so that an incident from before a crash is still found after the restart.
-        let newest = config.log.checkpoints().ok().and_then(|found| found.first().map(|c| c.seq));
-        let at = newest.unwrap_or(Seq(0));
+        // An incident that was open when the last process ended must be found again.
+        let at = config.log.idle_checkpoint().ok().flatten().map_or(Seq(0), |checkpoint| checkpoint.seq);
         let begun = match states_at(&config.log, &config.settings, at) {
             Ok(begun) => begun,
             Err(why) => {
@@ -156,6 +155,7 @@ impl Following {
             watcher,
             indexer: Indexer::default(),
             kept: begun.from.unwrap_or(Seq(0)),
+            boundary: None,
             pending: Vec::new(),
             retained: None,
             trouble: None,
@@ -165,8 +165,12 @@ impl Following {
     fn round(&mut self, last: bool) {
         let result = self
             .follow()
-            .and_then(|()| self.write_incidents())
-            .and_then(|()| self.keep_checkpoint(last))
+            .and_then(|()| self.keep_boundary())
+            .and_then(|()| {
+                // A stop needs its checkpoint even if an incident file cannot be written.
+                let written = self.write_incidents();
+                self.keep_checkpoint(last).and(written)
+            })
             .and_then(|()| if last { Ok(()) } else { self.retain().and_then(|()| self.index()) });
         match result {
             Ok(()) => self.trouble = None,
@@ -185,12 +189,32 @@ impl Following {
             return Ok(());
         }
         let mut records = self.config.log.records(self.place.seq.next());
-        let (watcher, pending, place) = (&mut self.watcher, &mut self.pending, &mut self.place);
-        let followed = fold_all(&mut self.states, &mut records, flushed, |batch, at, _| {
+        let Self { states, watcher, pending, place, boundary, .. } = self;
+        let mut revision = states.view.revision;
+        let followed = fold_all(states, &mut records, flushed, |batch, at, states| {
+            let before = std::mem::replace(&mut revision, states.view.revision);
+            if revision == Revision::CURRENT && before != revision && place.seq > Seq(0) {
+                *boundary = Some(place.seq);
+            }
             pending.extend(watcher.see(batch));
             *place = at;
         });
         followed.map(|_| ()).map_err(|damage| damage.to_string())
+    }
+
+    /// Stores the state with which this core revision began, and continues from it. No checkpoint has been replaced since that start,
+    /// so the state is the one that the daemon recovered, whichever rules folded the earlier records.
+    fn keep_boundary(&mut self) -> Result<(), String> {
+        let Some(boundary) = self.boundary else { return Ok(()) };
+        let KeeperConfig { log, settings, .. } = &self.config;
+        let recovered = states_at(log, settings, boundary).map_err(|why| why.to_string())?;
+        let place = recovered.place_or_begin(self.origin);
+        let checkpoint = seal_state(&States { is_inherited: false, ..recovered.states }, place, self.origin)?;
+        log.keep_checkpoint(&checkpoint, Occasion::Boundary)
+            .map_err(|why| format!("could not write the checkpoint of the upgrade: {why}"))?;
+        self.states = states_at(log, settings, self.place.seq).map_err(|why| why.to_string())?.states;
+        self.boundary = None;
+        Ok(())
     }
 
     fn write_incidents(&mut self) -> Result<(), String> {
@@ -223,7 +247,7 @@ impl Following {
         });
         let (path, new) = written.map_err(|why| format!("could not write incident file {name}: {why}"))?;
         if new {
-            info!(logger, "incident written"; "file" => %path.display(), "outcome" => window.outcome.word(),
+            info!(logger, "incident written"; "file" => %path.display(), "outcome" => %window.outcome,
                 "records" => window.last.0 + 1 - first.0);
         }
         for gone in incident::bound(incidents, &limits.incidents)
@@ -236,15 +260,16 @@ impl Following {
 
     fn keep_checkpoint(&mut self, last: bool) -> Result<(), String> {
         let records = self.place.seq.0 - self.kept.0.min(self.place.seq.0);
-        let due = records >= CHECKPOINT_RECORDS || (last && records >= LAST_RECORDS_MIN);
-        // Write no checkpoint during an incident. After a crash, the keeper must see an open incident from its beginning.
-        if !due || !self.watcher.is_idle() || !self.pending.is_empty() {
+        // After a restart, the keeper must see an open incident from its beginning.
+        let is_idle = self.watcher.is_idle() && self.pending.is_empty();
+        let is_due = if last { records > 0 } else { is_idle && records >= CHECKPOINT_RECORDS };
+        if !is_due {
             return Ok(());
         }
         let checkpoint = seal_state(&self.states, self.place, self.origin)?;
         self.config
             .log
-            .keep_checkpoint(&checkpoint)
+            .keep_checkpoint(&checkpoint, if is_idle { Occasion::Idle } else { Occasion::StopDuringIncident })
             .map_err(|why| format!("could not write a checkpoint: {why}"))?;
         self.kept = self.place.seq;
         debug!(self.config.logger, "event log checkpoint written"; "record" => self.place.seq.0);

@@ -1,11 +1,12 @@
-//! Recovers the state of a member at a given record of its log, from the newest usable checkpoint or else from the beginning of
-//! the log. Recovery only folds with `evolve`, and never guesses an initial state.
+//! Recovers the state of a member at a given record of its log, from the newest usable checkpoint of any core revision, or else from
+//! the beginning of the log. Recovery only folds with `evolve`, and never guesses an initial state.
 
 use super::state::{LogPoint, open_state};
 use crate::{
-    Checkpoint, Condition, Damage, EventLog, Hash, LogOptions, OpenError, Opened, Records, put_aside,
+    Checkpoint, Condition, Damage, EventLog, Hash, LogOptions, OpenError, Opened, Records, StoreError,
+    put_aside,
 };
-use pgfo_core::{CORE_REVISION, States};
+use pgfo_core::{Forbidden, States, assert_consistent};
 use pgfo_events::{Event, Incarnation, Record, Settings};
 use pgfo_replay::{BootNanos, Seq, WallNanos};
 use std::path::Path;
@@ -32,7 +33,10 @@ pub enum Unrecoverable {
     Damaged(#[from] Damage),
     /// The store cannot be read.
     #[error("could not read the event log: {0}")]
-    Store(String),
+    Store(#[from] StoreError),
+    /// The rules of this release cannot be applied to what an earlier release has recorded.
+    #[error("the records of an earlier release give an inconsistent state, which is a bug in pgfo: {0}")]
+    Inconsistent(#[from] Forbidden),
     /// The oldest records are gone, and no checkpoint covers them.
     #[error(
         "the event log begins at record {first}, and there is no usable checkpoint before that record{}",
@@ -92,16 +96,20 @@ pub fn fold_all(
 
 /// Recovers the state at the end of the log.
 pub fn recover(log: &EventLog<Event>, settings: &Settings) -> Result<Recovered, Unrecoverable> {
-    states_at(log, settings, Seq(u64::MAX - 1))
+    let recovered = states_at(log, settings, Seq(u64::MAX - 1))?;
+    if recovered.states.is_inherited {
+        assert_consistent(&recovered.states.view)?;
+    }
+    Ok(recovered)
 }
 
 /// Recovers the state after record `at`, which is the last record of a batch. `Seq(0)` means the state before the first record.
 pub fn states_at(log: &EventLog<Event>, settings: &Settings, at: Seq) -> Result<Recovered, Unrecoverable> {
     let first = log.stats().first;
     let mut unused = Vec::new();
-    let checkpoints = log.checkpoints().map_err(Unrecoverable::Store)?;
+    let checkpoints = log.checkpoints()?;
     for checkpoint in checkpoints.into_iter().filter(|c| c.seq <= at) {
-        match usable(log, &checkpoint, first) {
+        match open_state(&checkpoint).and_then(|states| Ok((states, log.records_after(&checkpoint)?))) {
             Ok((mut states, mut records)) => {
                 let (place, folded) = fold_all(&mut states, &mut records, at, |_, _, _| {})?;
                 let place = place.or(Some(place_of(&checkpoint)));
@@ -121,19 +129,6 @@ pub fn states_at(log: &EventLog<Event>, settings: &Settings, at: Seq) -> Result<
 fn place_of(checkpoint: &Checkpoint) -> LogPoint {
     let Checkpoint { seq, hash, boot, wall, .. } = *checkpoint;
     LogPoint { seq, hash, boot, wall }
-}
-
-fn usable(
-    log: &EventLog<Event>,
-    checkpoint: &Checkpoint,
-    first: Seq,
-) -> Result<(States, Records<Event>), String> {
-    // Another revision may fold differently, for example after a bug fix. As long as the whole log exists, the log takes
-    // precedence.
-    if checkpoint.core_revision != CORE_REVISION && first == Seq(1) {
-        return Err(format!("it was written by core revision {}", checkpoint.core_revision));
-    }
-    Ok((open_state(checkpoint)?, log.records_after(checkpoint)?))
 }
 
 /// Opens a member's log and recovers the state from it. A log that has lost both its oldest records and the checkpoint that

@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use pgfo_api::call::{Call, CallError};
 use pgfo_config::Config;
 use pgfo_host::exit::Refusal;
-use pgfo_system::control::{CLIENTS_MAX, CONTROL_SOCKET, Client, ClientError, Request};
+use pgfo_system::control::{CLIENTS_MAX, CONTROL_SOCKET, Client, Request};
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -73,11 +73,10 @@ pub fn call_at<C: Call>(
         body: serde_json::to_value(call).context("could not encode the request")?,
         timeout_ms: u64::try_from(within.as_millis()).unwrap_or(u64::MAX),
     };
-    match Client::connect_with(socket, within + RELAY_TIME).and_then(|mut client| client.call(&request)) {
-        Ok(reply) => Ok(serde_json::from_value(reply).context("could not read the daemon's reply")?),
-        Err(ClientError::Refused(why)) if why.code == "bad-request" => Ok(Err(CallError::Unsupported)),
-        Err(why) => Err(Refusal::from(&why)),
-    }
+    let reply = Client::connect_with(socket, within + RELAY_TIME)
+        .and_then(|mut client| client.call(&request))
+        .map_err(|why| Refusal::from(&why))?;
+    Ok(serde_json::from_value(reply).context("could not read the daemon's reply")?)
 }
 
 #[cfg(test)]

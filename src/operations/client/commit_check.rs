@@ -26,21 +26,12 @@ pub struct Writable {
     pub on: Primary,
     /// Why its commits wait, if they do.
     pub blocked: Option<String>,
-    /// Whether the daemons run an earlier release, which cannot test a commit.
-    pub lacks_check: bool,
-}
-
-impl Writable {
-    pub fn warning(&self) -> Option<String> {
-        self.lacks_check
-            .then(|| "no commit was tested, because the daemons run an earlier release".to_owned())
-    }
 }
 
 /// Checks the `elected` primary until a commit succeeds, its standbys are overdue, or `until` has passed.
 pub fn await_commit(config: &Config, mut elected: Primary, until: Instant) -> Result<Writable, Refusal> {
     let left = || until.saturating_duration_since(Instant::now());
-    let (mut lacks_since, mut lacks_check) = (None, false);
+    let mut lacks_since = None;
     let blocked = poll(left(), || {
         let commit = match check(config, &elected.primary, left().clamp(COMMIT_MIN, COMMIT_MAX)) {
             Ok(Ok(CommitChecked { on, commit })) if on.term >= elected.term => {
@@ -48,10 +39,6 @@ pub fn await_commit(config: &Config, mut elected: Primary, until: Instant) -> Re
                 commit
             }
             Ok(Ok(_)) => ClientCommit::Failed("its daemon has not announced the promotion".to_owned()),
-            Ok(Err(CallError::Unsupported)) => {
-                lacks_check = true;
-                return Ok(Progress::Done(None));
-            }
             Ok(Err(why)) => ClientCommit::Failed(why.to_string()),
             // The command has taken effect, so the loss of the local daemon leaves its outcome unknown.
             Err(refusal) => ClientCommit::Failed(refusal.why),
@@ -80,10 +67,10 @@ pub fn await_commit(config: &Config, mut elected: Primary, until: Instant) -> Re
             }
         })
     })?;
-    Ok(Writable { on: elected, blocked, lacks_check })
+    Ok(Writable { on: elected, blocked })
 }
 
-/// The local daemon stands in for one that is unreachable or of an earlier release.
+/// The local daemon stands in for one that is unreachable.
 fn check(
     config: &Config,
     primary: &str,
@@ -92,7 +79,7 @@ fn check(
     let request = CheckCommit { timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX) };
     let ask = |daemon| call(config, daemon, &request, timeout + REPLY_TIME);
     match ask(primary)? {
-        Err(CallError::Unsupported | CallError::Unreachable) => ask(&config.node.name),
+        Err(CallError::Unreachable) => ask(&config.node.name),
         reply => Ok(reply),
     }
 }

@@ -48,10 +48,8 @@ pub fn check(config: &Config, name: &str, absence: Absence) -> Result<Impact, Re
                 serde_json::from_value(answer).context("could not read the daemon's reply")?;
             Ok(submitted.receipt)
         }
-        // An earlier release and a shadow have no quorum commit.
-        Err(ClientError::Refused(why)) if ["bad-request", "shadow"].contains(&&*why.code) => {
-            Ok(Impact::default())
-        }
+        // A shadow has no quorum commit.
+        Err(ClientError::Refused(why)) if why.code == "shadow" => Ok(Impact::default()),
         Err(why @ ClientError::Refused(_)) => Err(Refusal::from(&why)),
         // PostgreSQL can be stopped without the daemon. The primary then treats the standby as failed.
         Err(why) => {

@@ -59,10 +59,8 @@ pub fn prepare(
                          command again with a longer --timeout, or without one"
                     )));
                 }
-                Err(why @ (CallError::Unreachable | CallError::TimedOut | CallError::Unsupported)) => {
-                    Err(Unprepared::Skipped(format!("could not ask {member}: {why}")))
-                }
                 Err(CallError::Refused(why)) => Err(Unprepared::Skipped(why.message)),
+                Err(why) => Err(Unprepared::Skipped(format!("could not ask {member}: {why}"))),
             });
         }
     })

@@ -7,13 +7,12 @@ use crate::client::wait::{Progress, poll};
 use crate::client::wal_survey::sources_of_wal;
 use crate::client::{await_status, status};
 use crate::dialog::{Change, Dialog};
-use anyhow::Context as _;
 use pgfo_api::adoption::{Answer, Succession, Survey};
 use pgfo_api::membership::Members;
-use pgfo_api::requests::{Primary, Submitted};
+use pgfo_api::requests::Primary;
 use pgfo_api::status::{Member, Role, State, StatusReport};
 use pgfo_host::exit::{Exit, Refusal};
-use pgfo_system::control::{Adoption, Command, Request};
+use pgfo_system::control::{Adoption, Command};
 use pgfo_system::runbook::Heading;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
@@ -45,17 +44,21 @@ pub(super) fn run(job: &Job<'_>, mode: Mode, held: &Held, dialog: &mut dyn Dialo
     }
     let mut changes = Vec::new();
     if !continues {
-        let request = Request::Submit { command: Job::command(&seen, &others, mode, true), timeout_ms: 0 };
-        let answer = ask_until_decided(job.config, &request, job.timeout, true, |why| {
+        let dry_run = Job::command(&seen, &others, mode, true);
+        let answer: Answer = ask_until_decided(job.config, dry_run, job.timeout, true, |why| {
             dialog.tell(&format!("waiting: {why}"))
         })?;
-        let answer: Submitted<Answer> = serde_json::from_value(answer)
-            .context("the daemon runs a different pgfo version than this command")?;
-        let plan = answer.receipt.plan.unwrap_or_default();
+        let plan = answer.plan.unwrap_or_default();
         dialog.record("plan", serde_json::json!(plan));
         let what =
             format!("Make location {named} active, and {} passive, without a quorum.", others.join(","));
         changes.push(Change { what, lines: plan.warnings });
+    }
+    if let Some(primary) = unconfirmed_primary(job, &before) {
+        return Err(Refusal::refused(format!(
+            "the last primary {primary} is unreachable, and may still accept writes: start pgfo there, or make sure that its \
+             PostgreSQL is stopped and stays stopped, and add --paused-primary-is-gone"
+        )));
     }
     let surveys = survey_standbys(job, &before);
     let chosen = successor(job, mode, &before, &surveys)?.map_or(&before.member, |it| &it.name);
@@ -92,7 +95,7 @@ pub(super) fn run(job: &Job<'_>, mode: Mode, held: &Held, dialog: &mut dyn Dialo
         job.move_votes(&seen, &others, mode)?;
     }
     held.show(&format!("electing a primary in {named}"));
-    elect(job, mode, chosen, &surveys)?;
+    elect(job, mode, &before, chosen, &surveys)?;
     held.show(&format!("checking {named}"));
     warn_of_lost_sources(job, &before, dialog)?;
     let exit = job.verify(dialog)?;
@@ -158,7 +161,13 @@ fn survey_standbys(job: &Job<'_>, status: &StatusReport) -> Surveys {
 }
 
 /// Adopts the member that the plan has named. In a takeover, another one replaces it if it has failed since.
-fn elect(job: &Job<'_>, mode: Mode, chosen: &str, surveys: &Surveys) -> Result<(), Refusal> {
+fn elect(
+    job: &Job<'_>,
+    mode: Mode,
+    before: &StatusReport,
+    chosen: &str,
+    surveys: &Surveys,
+) -> Result<(), Refusal> {
     poll(job.timeout, || {
         let status = status(job.config)?;
         if job.primary(&status).is_some() {
@@ -172,7 +181,7 @@ fn elect(job: &Job<'_>, mode: Mode, chosen: &str, surveys: &Surveys) -> Result<(
         let is_promoting = job.inside(&status).any(|it| it.lease_left_ms.is_some());
         let why = match member {
             _ if is_promoting => "the election has not ended".to_owned(),
-            Some(member) => adopt(job, member, status.paused.is_some())
+            Some(member) => adopt(job, member, before, &status)
                 .map_or_else(|it| it.why, |it| format!("{} does not answer", it.primary)),
             None => "no standby is running".to_owned(),
         };
@@ -184,8 +193,18 @@ fn elect(job: &Job<'_>, mode: Mode, chosen: &str, surveys: &Surveys) -> Result<(
 
 /// Returns the last primary if it has survived, as after an interrupted swap. It has every commit.
 fn last_primary<'s>(job: &Job<'_>, status: &'s StatusReport) -> Option<&'s Member> {
-    job.inside(status)
-        .find(|it| status.announced.as_ref() == Some(&it.name) && it.state != State::NoHeartbeat)
+    announced_inside(job, status).filter(|it| it.state != State::NoHeartbeat)
+}
+
+/// O4: returns the last primary if it is in this location and unreachable, unless the operator has confirmed that it is gone. It may
+/// be in a pause of which only the lost voters know, and no lease then ends its writes.
+fn unconfirmed_primary<'s>(job: &Job<'_>, status: &'s StatusReport) -> Option<&'s str> {
+    let primary = announced_inside(job, status)?;
+    (primary.state == State::NoHeartbeat && !job.is_primary_gone).then_some(&primary.name)
+}
+
+fn announced_inside<'s>(job: &Job<'_>, status: &'s StatusReport) -> Option<&'s Member> {
+    job.inside(status).find(|it| status.announced.as_ref() == Some(&it.name))
 }
 
 /// Returns the member to promote.
@@ -201,16 +220,26 @@ fn successor<'s>(
     Ok(job.successors(status, purpose, readers)?.first().copied())
 }
 
-fn adopt(job: &Job<'_>, member: &Member, is_paused: bool) -> Result<Primary, Refusal> {
+/// O6: the operator has given up every primary of the other locations. In this location, the consent covers only the primary and the
+/// pause that were known `before`, when the plan was shown.
+fn adopt(
+    job: &Job<'_>,
+    member: &Member,
+    before: &StatusReport,
+    now: &StatusReport,
+) -> Result<Primary, Refusal> {
+    let covered = if announced_inside(job, now).is_some() { before } else { now };
+    let ends_pause = covered.paused.is_some() && now.paused.is_some();
     let name = member.name.clone();
     let adoption = Adoption {
         name,
-        confirmed: is_paused,
+        confirmed: ends_pause && unconfirmed_primary(job, now).is_none(),
         others_gone: false,
         replace_history: false,
         accepts_data_loss: true,
         accepts_difference: false,
         dry_run: false,
+        given_in: Some(covered.term),
     };
     submit::<IgnoredAny>(job.config, Command::Adopt(adoption), job.timeout)?.1.outcome()
 }

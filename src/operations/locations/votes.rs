@@ -40,6 +40,8 @@ pub struct Job<'a> {
     /// The locations that the operator has named.
     pub locations: &'a [String],
     pub consent: Consent,
+    /// The operator confirms that an unreachable primary of these locations is stopped.
+    pub is_primary_gone: bool,
     /// The limit for each step.
     pub timeout: Duration,
 }

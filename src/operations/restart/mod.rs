@@ -13,8 +13,7 @@ use crate::client::exclusion::{Absence, Exclusion, await_confirming};
 use crate::client::request::submit;
 use crate::client::shutdown::{self, ShowProgress, Unprepared};
 use crate::client::switchover::{self, Switchover};
-use crate::client::{ask, pause, status};
-use anyhow::Context as _;
+use crate::client::{pause, status};
 use pgfo_api::operation::Operation;
 use pgfo_api::requests::Primary;
 use pgfo_api::restart::Run;
@@ -22,7 +21,7 @@ use pgfo_api::shutdown::OutageEstimate;
 use pgfo_config::Config;
 use pgfo_core::Nanos;
 use pgfo_host::exit::{Exit, Refusal};
-use pgfo_system::control::{self, Command};
+use pgfo_system::control::Command;
 use pgfo_system::wait::Wait;
 use plan::Plan;
 use progress::Progress;
@@ -323,7 +322,6 @@ impl Restart<'_> {
                 .progress
                 .during(name, &format!("a commit on {name}"), || await_commit(config, elected, until));
             let seen = seen.map_err(|it| failed(it.exit, it.why))?;
-            seen.warning().iter().for_each(|warning| self.progress.show(Event::Warning(warning)));
             let replaced = (seen.on.primary != name).then(|| format!("{} has taken over", seen.on.primary));
             if let Some(why) = seen.blocked.or(replaced) {
                 return Err(failed(Exit::Degraded, why).into());
@@ -336,8 +334,7 @@ impl Restart<'_> {
 
     /// Returns the current run of a member's PostgreSQL.
     fn current_run(&self, name: &str) -> Result<Run, Refusal> {
-        let request = control::Request::Restart { name: name.to_owned(), dry_run: true };
-        let reported = ask(self.config, &request).map_err(|why| Refusal::from(&why))?;
-        Ok(serde_json::from_value(reported).context("could not read the daemon's reply")?)
+        let command = Command::Restart { name: name.to_owned(), dry_run: true };
+        Ok(submit(self.config, command, Duration::ZERO)?.0)
     }
 }

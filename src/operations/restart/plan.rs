@@ -6,9 +6,8 @@ use crate::client::call::call;
 use crate::client::exclusion::{self, Absence};
 use crate::client::request::submit;
 use crate::client::{ask, switchover};
-use anyhow::Context as _;
 use pgfo_api::call::CallError;
-use pgfo_api::restart::{Checked, DescribeFailingRun, MemberLimits, QueryLimits, is_below_primary};
+use pgfo_api::restart::{BELOW_PRIMARY, DescribeFailingRun, MemberLimits, QueryLimits};
 use pgfo_api::status::{Role, StatusReport};
 use pgfo_api::switchover::Answer;
 use pgfo_config::Config;
@@ -168,11 +167,11 @@ fn fails_sessions(config: &Config, member: &str) -> Result<bool, Refusal> {
 }
 
 /// Asks a member's daemon for its limits, because the restricted role cannot read another member's configuration files. The local
-/// daemon stands in for one of an earlier release.
+/// daemon stands in for an unreachable one.
 pub(super) fn limits(config: &Config, member: &str) -> Result<Result<MemberLimits, CallError>, Refusal> {
     let ask = |daemon| call(config, daemon, &QueryLimits { member: member.to_owned() }, QUERY_TIMEOUT);
     match ask(member)? {
-        Err(CallError::Unsupported | CallError::Unreachable) => ask(&config.node.name),
+        Err(CallError::Unreachable) => ask(&config.node.name),
         answer => Ok(answer),
     }
 }
@@ -187,18 +186,8 @@ pub(super) fn check_start(
 ) -> Result<(), Refusal> {
     let request = Request::CheckStart { name: name.to_owned() };
     match progress.during(name, &format!("the trial start on {name}"), || ask(config, &request)) {
-        Ok(answer) => {
-            if !serde_json::from_value::<Checked>(answer)
-                .context("could not read the daemon's reply")?
-                .checked
-            {
-                progress.note(&format!(
-                    "pgfo: {name} runs an earlier release, which cannot check its configuration"
-                ));
-            }
-            Ok(())
-        }
-        Err(ClientError::Refused(why)) if after_primary && is_below_primary(&why) => Ok(()),
+        Ok(_) => Ok(()),
+        Err(ClientError::Refused(why)) if after_primary && why.code == BELOW_PRIMARY => Ok(()),
         Err(why) => Err(Refusal::from(&why)),
     }
 }

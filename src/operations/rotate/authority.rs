@@ -98,7 +98,7 @@ fn authorize(
         .map(|it| it.key);
     let will_trust = |state: &CredentialState| {
         state.authorities.iter().any(|trusted| *trusted == key || Some(*trusted) == endorser)
-            || state.accepted_authorities.as_ref().is_none_or(|accepted| accepted.contains(&key))
+            || state.accepted_authorities.contains(&key)
     };
     let mut refusing: Vec<&str> =
         cluster.reachable().filter(|(_, state)| !will_trust(state)).map(|(name, _)| name).collect();

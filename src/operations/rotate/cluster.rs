@@ -131,9 +131,8 @@ pub(super) fn unfinished(why: &str) -> Refusal {
 /// Returns the refusal for a member that cannot take part. `if_down` is the remedy for an unreachable one.
 pub(super) fn cannot_take_part(name: &str, why: &CallError, if_down: &str) -> Refusal {
     let remedy = match why {
-        CallError::Unsupported => "upgrade pgfo there first",
         CallError::Unreachable | CallError::TimedOut => if_down,
-        CallError::Refused(_) => "see its log",
+        CallError::Refused(_) | CallError::Unsupported => "see its log",
     };
     Refusal::refused(format!("{name} cannot take part, because {why}: {remedy}"))
 }

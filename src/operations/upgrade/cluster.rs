@@ -185,7 +185,7 @@ impl<'a> Cluster<'a> {
                 let (took, is_done) = (begun.elapsed(), outcomes.iter().all(Result::is_ok));
                 let how = if is_done { "done" } else { "failed" };
                 self.dialog.tell(&format!("{}: {how} after {:.1} s", title(task), took.as_secs_f64()));
-                self.steps.push(json!({ "step": task.step.name(), "members": task.members, "done": is_done, "took_ms": took.as_millis() }));
+                self.steps.push(json!({ "step": task.step.to_string(), "members": task.members, "done": is_done, "took_ms": took.as_millis() }));
                 self.now.records.extend(task.members.iter().cloned().zip(records));
                 all[at] = Some(task.members.iter().cloned().zip(outcomes).collect());
             }
@@ -261,9 +261,6 @@ fn await_idle(config: &Config, member: &str) -> Result<Progress, String> {
             Ok(progress) if !progress.is_busy => return Ok(progress),
             Ok(_) => heard = Instant::now(),
             Err(CallError::Unreachable | CallError::TimedOut) if heard.elapsed() < SILENCE_MAX => {}
-            Err(CallError::Unsupported) => {
-                return Err("its daemon runs an earlier release of pgfo".to_owned());
-            }
             Err(why) => return Err(why.to_string()),
         }
         std::thread::sleep((begun.elapsed() / 40).clamp(POLL_MIN, POLL_MAX));

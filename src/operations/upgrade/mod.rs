@@ -65,7 +65,7 @@ pub fn run(config: &Config, file: &Path, request: &Request, dialog: &mut dyn Dia
     }
     status(config)?;
     let operation = match request.goal {
-        Goal::Upgrade { to } => Operation::Upgrade { to: Some(to) },
+        Goal::Upgrade { to } => Operation::Upgrade { to },
         Goal::Abort => Operation::AbortUpgrade,
         Goal::Finish => Operation::FinishUpgrade,
     };

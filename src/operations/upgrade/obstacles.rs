@@ -67,10 +67,6 @@ pub(super) fn check(
     }
     let mut findings = BTreeMap::new();
     for (member, outcome) in cluster.examine("checking", Step::Check(plan.clone())) {
-        if outcome.as_ref().is_ok_and(|it| !it.is_current_release) {
-            obstacles
-                .push(format!("{member}: it runs an earlier release of pgfo: install this release there"));
-        }
         let found = outcome.unwrap_or_else(|why| Findings { obstacles: vec![why], ..Findings::default() });
         obstacles.extend(found.obstacles.iter().map(|why| format!("{member}: {}", printable_lines(why))));
         found

@@ -11,6 +11,7 @@ use crate::wal::store::LocalWal;
 use crate::wal::timelines::read_history;
 use pgfo_events::{Lsn, SystemId, Timeline};
 use pgfo_system::os::if_there;
+use pgfo_system::proc;
 use pgfo_system::raw_text::os_string;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -202,17 +203,16 @@ async fn run(data_dir: &Path, command: &str, file: &str, path: &str, within: Dur
     // A command that lacks a variable fails, and that failure is reported.
     let inherited = inherited.await.ok().and_then(|joined| joined.ok()?).unwrap_or_default();
     let inherited = inherited
-        .split('\0')
-        .filter_map(|it| it.split_once('='))
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.as_str()))
         .filter(|(name, _)| !OF_THE_UNIT.contains(name));
     let environment: Vec<_> = inherited.chain([("PGDATA", directory.as_str()), NO_PREFETCH]).collect();
     run_command(&line, &environment, deadline).await
 }
 
 /// Returns the variables of the running postmaster, which often hold the archive's address and credentials.
-fn environment_of_server(data_dir: &Path) -> Option<String> {
-    let file = format!("/proc/{}/environ", Postmaster::open(data_dir).ok()?.pid());
-    Some(String::from_utf8_lossy(&pgfo_system::limited::read(file).ok()?).into_owned())
+fn environment_of_server(data_dir: &Path) -> Option<Vec<(String, String)>> {
+    proc::environment(Postmaster::open(data_dir).ok()?.pid()).ok()
 }
 
 fn failure(setting: &str, report: &CommandReport) -> String {

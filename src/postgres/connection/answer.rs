@@ -3,66 +3,57 @@
 
 use pgfo_events::{Lsn, SystemId, Timeline};
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// A PostgreSQL instance's response to one probe, or the way in which the probe failed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 pub enum ProbeOutcome {
     /// The server answered the full probe query.
+    #[display("answered, {}in recovery", if _0.in_recovery { "" } else { "not " })]
     Answered(Box<Answer>),
     /// The connection was refused, or the socket file does not exist.
+    #[display("connection refused")]
     Refused,
+    #[display("connection reset")]
     Reset,
     /// The probe timed out.
+    #[display("timed out in step {step}")]
     TimedOut {
         /// The step that was in progress.
         step: Step,
     },
     /// There is no route to the host, the name is unknown, or the network is unreachable.
+    #[display("unreachable")]
     Unreachable,
     /// The connection was closed without an error message.
+    #[display("connection closed")]
     Closed,
     /// SQLSTATE 53300: the server is alive, but all connection slots are in use.
+    #[display("too many clients")]
     TooManyClients,
     /// The server is alive, but rejects this user or requires a password that this member does not have.
+    #[display("authentication failed")]
     AuthenticationFailed,
     /// SQLSTATE 57P03: the server is alive, and is starting up or in crash recovery.
+    #[display("starting up")]
     StartingUp,
     /// The server is alive and is shutting down. A session that an administrator terminated gets the same result.
+    #[display("shutting down")]
     ShuttingDown,
     /// The peer responded, but TLS negotiation failed.
+    #[display("TLS failed")]
     TlsFailed,
     /// The server is alive and returned another error.
+    #[display("server error {_0}")]
     OtherServerError(SqlState),
     /// This member could not send the probe, for example because it had no free file descriptor or no address for the server.
     /// The result says nothing about the server (I3).
+    #[display("probe could not be sent")]
     NotAsked,
 }
 
-impl fmt::Display for ProbeOutcome {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = match self {
-            Self::Answered(answer) if answer.in_recovery => "answered, in recovery",
-            Self::Answered(_) => "answered, not in recovery",
-            Self::Refused => "connection refused",
-            Self::Reset => "connection reset",
-            Self::TimedOut { step } => return write!(f, "timed out in step {step}"),
-            Self::Unreachable => "unreachable",
-            Self::Closed => "connection closed",
-            Self::TooManyClients => "too many clients",
-            Self::AuthenticationFailed => "authentication failed",
-            Self::StartingUp => "starting up",
-            Self::ShuttingDown => "shutting down",
-            Self::TlsFailed => "TLS failed",
-            Self::OtherServerError(state) => return write!(f, "server error {state}"),
-            Self::NotAsked => "probe could not be sent",
-        };
-        f.write_str(text)
-    }
-}
-
 /// The step of a probe or an operation that a deadline interrupted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub enum Step {
     /// Establishing the TCP or Unix connection.
     Connect,
@@ -71,19 +62,9 @@ pub enum Step {
     Query,
 }
 
-impl fmt::Display for Step {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Connect => "connect",
-            Self::Tls => "tls",
-            Self::Authenticate => "authenticate",
-            Self::Query => "query",
-        })
-    }
-}
-
 /// A five-character SQLSTATE.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
+#[display("{}", std::str::from_utf8(_0).unwrap_or("?????"))]
 pub struct SqlState(pub [u8; 5]);
 
 impl SqlState {
@@ -93,12 +74,6 @@ impl SqlState {
             Ok(bytes) if code.is_ascii() => Self(bytes),
             _ => Self(*b"XX000"),
         }
-    }
-}
-
-impl fmt::Display for SqlState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(std::str::from_utf8(&self.0).unwrap_or("?????"))
     }
 }
 

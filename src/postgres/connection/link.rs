@@ -194,7 +194,8 @@ impl LinkError {
 }
 
 /// Opens connections to one PostgreSQL instance. It is cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Connector({conninfo})")]
 pub struct Connector {
     conninfo: Arc<ConnInfo>,
     login: LastUsable,
@@ -209,12 +210,6 @@ pub struct Connector {
     /// Whether an earlier session has shown that the role may skip the login triggers. One that fails or hangs would otherwise look like
     /// a failure of this server, although every member has it.
     skips_triggers: Arc<AtomicBool>,
-}
-
-impl std::fmt::Debug for Connector {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Connector({})", self.conninfo)
-    }
 }
 
 impl Connector {

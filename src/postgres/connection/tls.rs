@@ -192,10 +192,10 @@ fn certificates(key: &'static str, path: &Path) -> Result<Vec<CertificateDer<'st
 fn sections<T: PemObject>(key: &'static str, path: &Path, kind: &str) -> Result<Vec<T>, ConnInfoError> {
     let found: Result<Vec<_>, _> = T::pem_slice_iter(&pem(key, path)?).collect();
     let found = found.map_err(|e| bad(key, path, e.to_string()))?;
-    match found.is_empty() {
-        true => Err(bad(key, path, format!("contains no PEM {kind}"))),
-        false => Ok(found),
+    if found.is_empty() {
+        return Err(bad(key, path, format!("contains no PEM {kind}; {}", text::PEM_REMEDY)));
     }
+    Ok(found)
 }
 
 /// Returns the PEM text of a file. The text around the sections may be in any encoding.
@@ -206,7 +206,7 @@ fn pem(key: &'static str, path: &Path) -> Result<Vec<u8>, ConnInfoError> {
         return Err(bad(key, path, what.to_owned()));
     }
     let bytes = pgfo_system::limited::read(path).map_err(|e| bad(key, path, e.to_string()))?;
-    Ok(text::decode(&bytes).map_or(bytes, String::into_bytes))
+    Ok(text::decode_lossy(&bytes).into_bytes())
 }
 
 /// The CAs that may issue a server's certificate.

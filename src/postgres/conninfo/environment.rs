@@ -1,8 +1,9 @@
 //! The part of the process's environment that libpq reads. It is a snapshot, so that parsing depends only on its arguments.
 
+use nix::unistd::{Uid, User};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 /// Each environment variable and the connection parameter that it sets.
 const VARIABLES: [(&str, &str); 31] = [
@@ -40,9 +41,15 @@ const VARIABLES: [(&str, &str); 31] = [
 ];
 /// The variables that locate the service files.
 const PLACES: [&str; 2] = ["PGSERVICEFILE", "PGSYSCONFDIR"];
+/// The name of a user that the system cannot name, as in a container with an arbitrary user ID.
+const UNLISTED_USER: &str = "postgres";
 
-/// The `PG*` variables, the operating system user and the home directory.
-#[derive(Clone, Default, PartialEq, Eq)]
+/// The effective user, as libpq finds it. It is looked up only once, so that no failover waits for a directory server.
+static OWN_USER: LazyLock<Option<User>> = LazyLock::new(|| User::from_uid(Uid::effective()).ok().flatten());
+
+/// The `PG*` variables, the operating system user and the home directory. `Debug` omits the values, which include `PGPASSWORD`.
+#[derive(Clone, Default, PartialEq, Eq, derive_more::Debug)]
+#[debug("Environment({:?})", variables.keys())]
 pub struct Environment {
     variables: BTreeMap<String, String>,
     os_user: String,
@@ -54,14 +61,14 @@ impl Environment {
     pub fn of_process() -> Self {
         let known =
             |key: &str| PLACES.contains(&key) || VARIABLES.iter().any(|(variable, _)| *variable == key);
-        let (os_user, home) = passwd_entry();
+        let home = std::env::var_os("HOME").filter(|home| !home.is_empty()).map(PathBuf::from);
         Self {
             variables: std::env::vars_os()
                 .filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)))
                 .filter(|(k, _)| known(k))
                 .collect(),
-            os_user,
-            home: std::env::var_os("HOME").filter(|h| !h.is_empty()).map(PathBuf::from).or(home),
+            os_user: OWN_USER.as_ref().map_or(UNLISTED_USER, |user| &user.name).to_owned(),
+            home: home.or_else(|| Some(OWN_USER.as_ref()?.dir.clone())),
         }
     }
 
@@ -93,25 +100,5 @@ impl Environment {
             let value = self.variables.get(*variable).filter(|v| !v.is_empty())?;
             Some((*key, value.clone()))
         })
-    }
-}
-
-impl fmt::Debug for Environment {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Prints only the names, because PGPASSWORD is one of the variables.
-        let names: Vec<_> = self.variables.keys().collect();
-        f.debug_struct("Environment").field("variables", &names).field("os_user", &self.os_user).finish()
-    }
-}
-
-/// Returns the name and home directory of the effective user. libpq calls getpwuid(). Here, the name of a user who is not in
-/// `/etc/passwd` comes from `$USER`.
-fn passwd_entry() -> (String, Option<PathBuf>) {
-    let uid = rustix::process::geteuid().as_raw().to_string();
-    let text = pgfo_system::limited::read_to_string("/etc/passwd").unwrap_or_default();
-    let entry = text.lines().map(|line| line.split(':').collect::<Vec<_>>());
-    match entry.into_iter().find(|fields| fields.len() >= 6 && fields[2] == uid) {
-        Some(fields) => (fields[0].to_owned(), Some(PathBuf::from(fields[5]))),
-        None => (std::env::var("USER").unwrap_or_else(|_| "postgres".to_owned()), None),
     }
 }

@@ -117,7 +117,9 @@ impl Host {
 }
 
 /// A complete connection string. `Debug` and `Display` hide the password.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug, derive_more::Display)]
+#[debug("ConnInfo({})", self.redacted())]
+#[display("{}", self.redacted())]
 pub struct ConnInfo {
     /// Every parameter except the password. `dbname`, `user` and `sslmode` are always present.
     parameters: BTreeMap<String, String>,
@@ -468,18 +470,6 @@ impl ConnInfo {
         }
         pairs.extend(application_name.map(|name| format!("application_name={}", syntax::quote(name))));
         pairs.join(" ")
-    }
-}
-
-impl fmt::Debug for ConnInfo {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ConnInfo({})", self.redacted())
-    }
-}
-
-impl fmt::Display for ConnInfo {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.redacted())
     }
 }
 

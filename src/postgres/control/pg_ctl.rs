@@ -14,15 +14,6 @@ use tokio::time::{Instant, sleep, timeout};
 /// The limit on a stop command while the progress of its shutdown cannot be seen.
 const UNWATCHED_MAX: Duration = Duration::from_secs(300);
 
-/// How to stop a PostgreSQL instance.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StopMode {
-    /// Sessions are terminated, a shutdown checkpoint is written, and standbys receive all WAL.
-    Fast,
-    /// Stops immediately, with crash recovery at the next start.
-    Immediate,
-}
-
 /// The command templates. `%b` is the directory of PostgreSQL's programs, `%d` the data directory and `%m` the stop mode. `%t`
 /// is the number of whole seconds until the deadline, at least one. `%o` is the start options ([`StartOptions`]).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,7 +75,7 @@ impl PgCtl {
     pub fn new(bin_dir: &Path, data_dir: &Path, commands: PgCtlCommands) -> Result<Self, ExpandError> {
         let this = Self { bin_dir: bin_dir.to_path_buf(), data_dir: data_dir.to_path_buf(), commands };
         for template in [&this.commands.start, &this.commands.stop, &this.commands.reload] {
-            this.expand(template, StopMode::Fast, 1, "")?;
+            this.expand(template, 1, "")?;
         }
         Ok(this)
     }
@@ -97,17 +88,17 @@ impl PgCtl {
             false => String::new(),
         };
         let seconds = seconds_until(deadline);
-        let line = self.expand(&self.commands.start, StopMode::Fast, seconds, &options)?;
+        let line = self.expand(&self.commands.start, seconds, &options)?;
         let environment: Vec<_> = oom_adjustment().into_iter().chain([(STARTED_BY_PGFO, "1")]).collect();
         Ok(with_own_timeout(run_command(&line, &environment, deadline).await, seconds))
     }
 
-    /// Stops PostgreSQL.
-    pub async fn stop(&self, mode: StopMode, deadline: Instant) -> Result<CommandReport, ControlError> {
-        self.run(&self.commands.stop, mode, deadline).await
+    /// Stops PostgreSQL with a fast shutdown.
+    pub async fn stop(&self, deadline: Instant) -> Result<CommandReport, ControlError> {
+        self.run(&self.commands.stop, deadline).await
     }
 
-    /// Stops PostgreSQL with a fast shutdown, and forces that if it exceeds its limits. `warn` receives each forced step.
+    /// Stops PostgreSQL, and forces that if it exceeds its limits. `warn` receives each forced step.
     pub async fn shut_down(&self, mut warn: impl FnMut(String)) -> Result<CommandReport, ControlError> {
         // If no postmaster can be opened, the command reports why, or has privileges that this process lacks.
         let postmaster = Postmaster::open(&self.data_dir).ok();
@@ -125,41 +116,26 @@ impl PgCtl {
         };
         let begun = Instant::now();
         tokio::select! {
-            report = self.stop(StopMode::Fast, begun + crate::UNBOUNDED) => report,
+            report = self.stop(begun + crate::UNBOUNDED) => report,
             () = enforcing => Ok(CommandReport { end: CommandEnd::TimedOut, output_tail: String::new(), took: since(begun) }),
         }
     }
 
     /// Reloads PostgreSQL's configuration.
     pub async fn reload(&self, deadline: Instant) -> Result<CommandReport, ControlError> {
-        self.run(&self.commands.reload, StopMode::Fast, deadline).await
+        self.run(&self.commands.reload, deadline).await
     }
 
-    async fn run(
-        &self,
-        template: &str,
-        mode: StopMode,
-        deadline: Instant,
-    ) -> Result<CommandReport, ControlError> {
+    async fn run(&self, template: &str, deadline: Instant) -> Result<CommandReport, ControlError> {
         let seconds = seconds_until(deadline);
-        let report = run_command(&self.expand(template, mode, seconds, "")?, &[], deadline).await;
+        let report = run_command(&self.expand(template, seconds, "")?, &[], deadline).await;
         Ok(with_own_timeout(report, seconds))
     }
 
-    fn expand(
-        &self,
-        template: &str,
-        mode: StopMode,
-        secs: u64,
-        options: &str,
-    ) -> Result<String, ExpandError> {
-        let mode = match mode {
-            StopMode::Fast => "fast",
-            StopMode::Immediate => "immediate",
-        };
+    fn expand(&self, template: &str, secs: u64, options: &str) -> Result<String, ExpandError> {
         let (bin_dir, data_dir) = (self.bin_dir.display().to_string(), self.data_dir.display().to_string());
         let secs = secs.to_string();
-        expand(template, &[('b', &bin_dir), ('d', &data_dir), ('m', mode), ('t', &secs), ('o', options)])
+        expand(template, &[('b', &bin_dir), ('d', &data_dir), ('m', "fast"), ('t', &secs), ('o', options)])
     }
 }
 
@@ -189,15 +165,15 @@ mod tests {
         let ctl = PgCtl::new(Path::new("/b"), Path::new("/d"), commands).unwrap();
         let after = |millis| Instant::now() + Duration::from_millis(millis);
         assert_eq!(ctl.start(after(1_900)).await.unwrap().end, CommandEnd::TimedOut);
-        assert_eq!(ctl.stop(StopMode::Fast, after(1_900)).await.unwrap().end, CommandEnd::TimedOut);
+        assert_eq!(ctl.stop(after(1_900)).await.unwrap().end, CommandEnd::TimedOut);
         assert_eq!(ctl.reload(after(60_000)).await.unwrap().end, CommandEnd::Exited(1));
     }
 
     #[test]
     fn templates_are_checked_and_paths_quoted() {
         let ctl = PgCtl::new(Path::new("/b"), Path::new("/d d"), PgCtlCommands::default()).unwrap();
-        let line = ctl.expand(&ctl.commands.stop, StopMode::Immediate, 7, "").unwrap();
-        assert_eq!(line, "/b/pg_ctl stop -D '/d d' -w -t 7 -s -m immediate");
+        let line = ctl.expand(&ctl.commands.stop, 7, "").unwrap();
+        assert_eq!(line, "/b/pg_ctl stop -D '/d d' -w -t 7 -s -m fast");
         let wrong = PgCtlCommands { reload: "systemctl reload %x".to_owned(), ..PgCtlCommands::default() };
         assert!(PgCtl::new(Path::new("/b"), Path::new("/d"), wrong).is_err());
     }

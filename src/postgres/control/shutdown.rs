@@ -2,10 +2,9 @@
 //! extend a phase: only processes that ran when the shutdown began count as busy, and a slow receiver of WAL gets a fixed time.
 
 use super::stop_progress::{Pace, Stopping};
-use crate::guard::procs::live_stat;
-use crate::guard::protocol::ProcessId;
-use crate::probing::service::{cpu_ticks, is_titled, signal_children};
+use crate::probing::service::{is_titled, signal_children};
 use crate::processes::process::{Postmaster, children, signal_member};
+use pgfo_system::proc::{cpu_ticks, live_stat};
 use pgfo_system::wait::{Expired, Wait};
 use rustix::process::Signal;
 use std::collections::BTreeSet;
@@ -241,17 +240,17 @@ impl<'s> Shutdown<'s> {
     fn activity(&mut self) -> io::Result<Activity> {
         let mut activity = Activity::default();
         for pid in children(self.postmaster.pid())?.into_iter().filter(|pid| self.processes.contains(pid)) {
-            let Some(stat) = live_stat(ProcessId(pid))? else { continue };
+            let Some(stat) = live_stat(pid)? else { continue };
             if is_titled(pid, &["checkpointer"]) {
-                let ticks = cpu_ticks(pid);
-                let before = std::mem::replace(&mut self.checkpointer_ticks, ticks);
-                let computes = before.zip(ticks).is_some_and(|(before, now)| now >= before + TICKS_LEAST);
-                activity.is_checkpointer_busy |= computes || stat.is_uninterruptible();
+                let ticks = cpu_ticks(&stat);
+                let before = self.checkpointer_ticks.replace(ticks);
+                let computes = before.is_some_and(|before| ticks >= before + TICKS_LEAST);
+                activity.is_checkpointer_busy |= computes || stat.state == 'D';
             } else if is_titled(pid, &["archiver"]) {
                 activity.has_archiver = true;
             } else if !is_titled(pid, &["walsender", "logger", "stats collector", "io worker"]) {
                 // The logger and the statistics collector stay to the end, and rejected connections keep them busy.
-                activity.are_sessions_busy |= stat.is_busy();
+                activity.are_sessions_busy |= matches!(stat.state, 'R' | 'D');
                 activity.sessions += 1;
             }
         }

@@ -1,6 +1,7 @@
 //! Limits how long a promotion may wait for the WAL archive. This module never kills a process that PostgreSQL itself started.
 
 use crate::processes::process;
+use pgfo_system::proc;
 use pgfo_system::restore_command::MARK_RUNNING;
 pub(crate) use pgfo_system::restore_command::{
     end_asking, frozen, hides_other, is_of_other_file, is_pgfos, is_untied, limited_to, only_of, original,
@@ -19,7 +20,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
 pub(crate) fn end_question(data_dir: &Path) -> io::Result<usize> {
     let mut ended = 0;
     for shell in process::scan(data_dir).map_err(io::Error::other)? {
-        if !process::title(shell.pid)?.contains(MARK_RUNNING) || process::age(shell.pid)? < PATIENCE {
+        if !proc::title(shell.pid)?.contains(MARK_RUNNING) || process::age(shell.pid)? < PATIENCE {
             continue;
         }
         let mut below = process::children(shell.pid)?;

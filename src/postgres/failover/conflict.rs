@@ -8,7 +8,7 @@ use crate::session::blocked::{Blocked, Measures};
 use crate::session::statements::{ALL_SESSIONS, IN_THE_WAY};
 use crate::session::{Session, StandbyState};
 use pgfo_events::{Lsn, ReplayMeasure};
-use pgfo_system::os::ProcessStat;
+use pgfo_system::proc;
 use rustix::process::Signal;
 use std::io;
 use std::time::Duration;
@@ -176,11 +176,11 @@ fn blocked(state: &StandbyState) -> io::Result<Option<Blocked>> {
     let may_wait = matches!(state.startup_wait, StartupWait::Busy | StartupWait::Other) && !state.awaits_disk;
     let Some(place) = state.startup_pid.zip(state.replay).filter(|_| may_wait) else { return Ok(None) };
     let is_alone = process::children(place.0)?.is_empty();
-    let stat = ProcessStat::read(place.0)?.filter(|stat| is_alone && stat.state != 'D');
+    let stat = proc::stat(place.0)?.filter(|stat| is_alone && stat.state != 'D');
     Ok(stat.map(|stat| Blocked {
         place,
         since: Instant::now(),
-        cpu_ticks: stat.cpu_ticks,
+        cpu_ticks: proc::cpu_ticks(&stat),
         is_runnable: stat.state == 'R',
         measure: None,
     }))

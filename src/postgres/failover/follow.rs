@@ -9,8 +9,8 @@ use crate::connection::answer::{StartupWait, WalReceiver};
 use crate::connection::outcome::{OperationError, Outcome};
 use crate::format::setting_change::SettingChange;
 use crate::session::{Session, StandbyState, alter_set, pause, since};
-use pgfo_core::Nanos;
 use pgfo_events::{Lsn, Timeline};
+use pgfo_replay::Nanos;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -43,21 +43,14 @@ pub struct FollowTarget {
 }
 
 /// Signs that a standby is past the fork, or has a different timeline history.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum DivergenceHint {
     /// The standby keeps streaming on this older timeline.
+    #[display("the standby stays on timeline {_0}")]
     OldTimeline(Timeline),
     /// WAL receivers start and exit repeatedly, and nothing is replayed.
+    #[display("the WAL receiver exits repeatedly and no WAL is replayed")]
     ReceiverFlaps,
-}
-
-impl std::fmt::Display for DivergenceHint {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::OldTimeline(timeline) => write!(f, "the standby stays on timeline {}", timeline.0),
-            Self::ReceiverFlaps => f.write_str("the WAL receiver exits repeatedly and no WAL is replayed"),
-        }
-    }
 }
 
 /// The result of following a new primary.

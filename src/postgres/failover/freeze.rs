@@ -7,8 +7,9 @@ use crate::connection::outcome::{OperationError, Outcome};
 use crate::processes::process;
 use crate::session::{POLL_INTERVAL, Session, StandbyState, alter_set, pause, since};
 use crate::wal::timelines::newer_timeline_in_wal;
-use pgfo_core::Nanos;
 use pgfo_events::{Lsn, SystemId, Timeline};
+use pgfo_replay::Nanos;
+use pgfo_system::proc;
 use pgfo_system::restore_command::runs_frozen;
 use rustix::process::Signal;
 use std::io;
@@ -240,7 +241,7 @@ fn operators_command(state: &StandbyState) -> Outcome<Option<i32>> {
     let unseen =
         |e: io::Error| OperationError::Unknown(format!("could not check for a running restore_command: {e}"));
     for child in process::children(startup).map_err(unseen)? {
-        if !runs_frozen(&process::title(child).map_err(unseen)?) {
+        if !runs_frozen(&proc::title(child).map_err(unseen)?) {
             return Ok(Some(child));
         }
     }

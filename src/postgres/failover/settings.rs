@@ -9,15 +9,15 @@ use crate::session::statements::{UPSTREAM_IS_FIXED, UPSTREAM_NAMES, UPSTREAM_SET
 use crate::session::{Session, alter_reset, alter_set};
 use pgfo_events::Timeline;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use tokio::time::Instant;
 
 /// The command that `postgresql.auto.conf` overrides.
 const COMMAND_OF_FILES: &str = "SELECT setting FROM pg_file_settings WHERE lower(name) = 'restore_command' \
      AND sourcefile NOT LIKE '%/postgresql.auto.conf' ORDER BY seqno DESC LIMIT 1";
 
-/// One setting.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// One setting. `Debug` omits the value, which can contain a password.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("Setting({} bytes, by ALTER SYSTEM: {set_by_alter_system})", value.len())]
 pub struct Setting {
     /// The value in effect, as `SHOW` prints it.
     pub value: String,
@@ -38,13 +38,6 @@ impl Setting {
             true => alter_set(name, value),
             false => alter_reset(name),
         }
-    }
-}
-
-impl fmt::Debug for Setting {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A primary_conninfo or a restore_command can contain a password.
-        write!(f, "Setting({} bytes, by ALTER SYSTEM: {})", self.value.len(), self.set_by_alter_system)
     }
 }
 

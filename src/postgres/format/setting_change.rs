@@ -4,7 +4,6 @@
 use super::host_specific::{SettingScope, is_secret_setting};
 use super::values::{LIBRARY_LISTS, alter_system, boolean, escaped, has_quoted_elements, list};
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// What stands for a value that can hold a secret.
 const HIDDEN: &str = "(hidden)";
@@ -12,20 +11,14 @@ const HIDDEN: &str = "(hidden)";
 const NAME_BYTES_MAX: usize = 63;
 const VALUE_BYTES_MAX: usize = 8192;
 
-/// A new value for a setting, or its removal from `postgresql.auto.conf`.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A new value for a setting, or its removal from `postgresql.auto.conf`. `Debug` hides a value that can hold a secret.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("{name} = {:?}", value.as_deref().map(|value| self.shown(value)))]
 pub struct SettingChange {
     /// The name in lower case.
     pub name: String,
     /// `None` resets the setting.
     pub value: Option<String>,
-}
-
-/// Hides a value that can hold a secret.
-impl fmt::Debug for SettingChange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} = {:?}", self.name, self.value.as_deref().map(|value| self.shown(value)))
-    }
 }
 
 impl SettingChange {

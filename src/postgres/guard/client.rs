@@ -5,7 +5,7 @@ use super::frame::{self, LENGTH_BYTES};
 use super::place::SOCKET_FILE;
 use super::protocol::{ClientFrame, GuardFrame, Notice, Reply, Request, RequestNumber};
 use super::reserve::ReserveFrame;
-use pgfo_core::Nanos;
+use pgfo_replay::Nanos;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::Path;

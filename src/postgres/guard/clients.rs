@@ -5,7 +5,7 @@ use super::facts::{Asker, ClientId};
 use super::frame::{self, FRAME_BYTES_MAX, LENGTH_BYTES};
 use super::protocol::{ClientFrame, GuardFrame, Notice, Reply, Request};
 use super::reserve::ReserveFrame;
-use pgfo_core::Nanos;
+use pgfo_replay::Nanos;
 use rustix::event::PollFlags;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, recv, send};

@@ -1,6 +1,6 @@
 //! Compares three clocks to detect whether the host was stalled. This module holds the last reading and decides nothing.
 
-use pgfo_core::Nanos;
+use pgfo_replay::Nanos;
 use rustix::time::{ClockId, clock_gettime};
 
 /// Smaller differences are caused by read latency, clock slewing and rounding.

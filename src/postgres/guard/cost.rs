@@ -3,7 +3,8 @@
 
 use super::procs::{self, DataDir, EMPTY_SCANS_MIN, MANY_PROCESSES};
 use super::protocol::ProcessId;
-use pgfo_core::Nanos;
+use pgfo_replay::Nanos;
+use pgfo_system::proc::live_stat;
 use rustix::time::{ClockId, clock_gettime};
 use std::io;
 use std::path::Path;
@@ -47,7 +48,7 @@ fn rehearse(dir: &DataDir, pid: ProcessId) -> io::Result<()> {
     }
     let _pidfd = procs::open(pid)?;
     dir.is_cwd_of(pid)?;
-    procs::live_stat(pid).map(drop)
+    live_stat(pid).map(drop)
 }
 
 fn cpu_time() -> Duration {

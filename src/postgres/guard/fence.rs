@@ -6,9 +6,9 @@ use super::disk::SealResult;
 use super::procs::{self, DataDir, EMPTY_SCANS_MIN, MANY_PROCESSES, Scan, Watched};
 use super::protocol::{FenceOutcome, ProcessId};
 use super::seal::{self, Sealed};
-use pgfo_core::Nanos;
-use pgfo_replay::BootNanos;
+use pgfo_replay::{BootNanos, Nanos};
 use pgfo_system::os::boot_now;
+use pgfo_system::proc::live_stat;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -277,8 +277,7 @@ impl Pass<'_> {
         let left = self.last.left();
         let seal = self.seal.unwrap_or_else(|| Err("not tried".into()));
         let sealed = seal.is_ok();
-        let is_stuck =
-            |pid: &&ProcessId| matches!(procs::live_stat(**pid), Ok(Some(it)) if it.is_uninterruptible());
+        let is_stuck = |pid: &&ProcessId| matches!(live_stat(**pid), Ok(Some(stat)) if stat.state == 'D');
         let unseen = self.last.unseen.map(|e| format!("the data is sealed, but {e}"));
         FenceOutcome {
             sealed,
@@ -374,7 +373,7 @@ mod tests {
         std::fs::create_dir(&here).unwrap();
         std::fs::write(here.join("PG_VERSION"), "15\n").unwrap();
         let replaced = DataDir::resolve(&here).unwrap();
-        dir.apply_check(None, replaced.inode());
+        dir.apply_check(None, procs::inode_of(&here));
         dir.forget_deserted();
         assert!(procs::scan(&replaced).is_empty(), "scanning only the new directory finds nothing");
         let by = boot_now().plus_nanos(PASS_MAX.0);

@@ -2,7 +2,7 @@
 //! is allocated. This module never reads or writes a socket itself.
 
 use bincode::Options;
-pub use pgfo_core::guard::text::{TEXT_BYTES_MAX, cut_at, cut_text};
+pub use pgfo_guard::text::{TEXT_BYTES_MAX, cut_text};
 use serde::{Serialize, de::DeserializeOwned};
 
 /// The maximum size of a frame body, in bytes. The largest value is a status with two texts. Texts are truncated to

@@ -8,6 +8,7 @@ use super::protocol::ProcessId;
 use pgfo_events::SystemId;
 use pgfo_system::control_file::ControlFile;
 use pgfo_system::os::{is_gone, names_postgres};
+use pgfo_system::proc;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -41,8 +42,8 @@ pub fn identify(data_dir: &Path, backend: ProcessId, reported: SystemId) -> Iden
 /// Returns a handle to the postmaster of a backend. The backend's PID is valid only while the backend is running.
 pub fn postmaster_of(backend: ProcessId) -> Result<Result<Watched, String>, String> {
     let unseen = || Ok(Err(format!("its backend, process {backend}, is not visible here")));
-    let (name, parent) = match procs::name_and_parent(backend) {
-        Ok(Some(found)) => found,
+    let (name, parent) = match proc::live_stat(backend) {
+        Ok(Some(stat)) => (stat.comm, ProcessId(stat.ppid)),
         Ok(None) => return unseen(),
         Err(e) => return Err(format!("could not inspect process {backend}: {e}")),
     };
@@ -114,15 +115,14 @@ pub fn stale_lock(data_dir: &Path) -> Option<String> {
     if process.uid() != std::fs::metadata(data_dir).ok()?.uid() {
         return None;
     }
-    let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
-    let what = match procs::name_and_parent(pid) {
+    let name = proc::name(pid).ok()?;
+    let what = match proc::live_stat(pid) {
         Ok(None) => "has exited but has not been reaped by its parent".to_owned(),
         _ => "is an unrelated process".to_owned(),
     };
     Some(format!(
-        "PostgreSQL cannot start in {}: its postmaster.pid names process {pid} ({}), which {what}",
-        data_dir.display(),
-        name.trim_end()
+        "PostgreSQL cannot start in {}: its postmaster.pid names process {pid} ({name}), which {what}",
+        data_dir.display()
     ))
 }
 

@@ -6,7 +6,7 @@ use super::error::GuardError;
 use super::log::Log;
 use super::procs::DataDir;
 use super::run::{Loop, Sources};
-use pgfo_core::Nanos;
+use pgfo_replay::Nanos;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 

@@ -1,7 +1,6 @@
 //! The destination of the guard's few log lines. A line that cannot be written immediately is dropped, because the deadline
 //! must not wait for a log.
 
-use super::frame::cut_at;
 use pgfo_system::journal::{self, Priority};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{FileType, Timespec, fstat};
@@ -33,7 +32,7 @@ pub fn stderr() -> Log {
         let mut fds = [PollFd::new(&err, PollFlags::OUT)];
         let is_ready = poll(&mut fds, Some(&at_once)).is_ok_and(|n| n > 0);
         if is_ready && !fds[0].revents().intersects(PollFlags::ERR | PollFlags::HUP) {
-            let line = format!("guard: {}\n", &line[..cut_at(line, LINE_BYTES_MAX)]);
+            let line = format!("guard: {}\n", &line[..line.floor_char_boundary(LINE_BYTES_MAX)]);
             let line = if is_journal { journal::entries(priority, &line) } else { line };
             // A reader that has gone away must not stop the guard.
             err.lock().write_all(line.as_bytes()).ok();

@@ -34,7 +34,7 @@ mod targets;
 pub use client::{GuardClient, GuardEvent, GuardEvents};
 pub use cost::SuspensionCost;
 pub use error::GuardError;
-pub use pgfo_core::guard::{facts, protocol, state};
+pub use pgfo_guard::{facts, protocol, state};
 pub use place::{LOCK_FILE, SOCKET_FILE};
 pub use serve::{ServeOptions, serve};
 pub use spawn::spawn;

@@ -3,7 +3,8 @@
 //! disk of the data directory, because a hung disk must not delay the kill.
 
 use super::protocol::{Postmaster, ProcessId, StartTicks};
-use pgfo_system::os::{ProcessStat, cwd_inode, has_ended, if_there, is_short, names_postgres};
+use pgfo_system::os::{cwd_inode, has_ended, if_there, is_short, names_postgres};
+use pgfo_system::proc::{self, live_stat};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use std::io;
@@ -51,11 +52,6 @@ impl DataDir {
     /// Returns the path as it was given, made absolute.
     pub fn path(&self) -> &Path {
         &self.path
-    }
-
-    /// Returns the device and inode, if the directory existed at the last check.
-    pub const fn inode(&self) -> Option<(u64, u64)> {
-        self.inode
     }
 
     /// Applies the result of a check, and returns whether the path now leads to a different directory. The replaced directory
@@ -150,16 +146,6 @@ pub(super) fn inode_of(path: &Path) -> Option<(u64, u64)> {
     rustix::fs::stat(path).ok().map(|s| (s.st_dev, s.st_ino))
 }
 
-/// Returns the kernel's information about a running process. Returns `None` if the process is gone or is a zombie, which holds
-/// no socket and acknowledges nothing.
-///
-/// # Errors
-/// Returns an error if the state cannot be determined, for example because too many files are open. The process may still be
-/// running.
-pub(crate) fn live_stat(pid: ProcessId) -> io::Result<Option<ProcessStat>> {
-    Ok(ProcessStat::read(pid)?.filter(|stat| !stat.is_dead()))
-}
-
 /// Returns the name of a process that belongs to this user, has a PostgreSQL name, and whose working directory the kernel
 /// hides. This applies to a process that is not dumpable or that a security module protects. The name is checked because other
 /// processes of the user, such as ssh-agent, are hidden too.
@@ -170,9 +156,7 @@ fn hidden_postgres(pid: ProcessId, error: &io::Error) -> Option<String> {
     {
         return None;
     }
-    let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
-    let name = name.trim_end();
-    names_postgres(name).then(|| name.to_owned())
+    proc::name(pid).ok().filter(|name| names_postgres(name))
 }
 
 /// The result of a scan.
@@ -202,16 +186,12 @@ impl Scan {
 /// Returns the PIDs of all processes except this one.
 pub(crate) fn pids() -> impl Iterator<Item = io::Result<ProcessId>> {
     let own = rustix::process::getpid().as_raw_nonzero().get();
-    let (entries, failed) = match std::fs::read_dir("/proc") {
-        Ok(entries) => (Some(entries), None),
+    let (listed, failed) = match proc::pids() {
+        Ok(listed) => (Some(listed), None),
         Err(e) => (None, Some(Err(e))),
     };
-    let pid = |entry: io::Result<std::fs::DirEntry>| match entry {
-        Ok(entry) => entry.file_name().to_str().and_then(|n| n.parse().ok()).map(|n| Ok(ProcessId(n))),
-        Err(e) => Some(Err(e)),
-    };
-    let others = entries.into_iter().flatten().filter_map(pid);
-    failed.into_iter().chain(others).filter(move |pid| !pid.as_ref().is_ok_and(|pid| pid.0 == own))
+    let all = failed.into_iter().chain(listed.into_iter().flatten());
+    all.filter(move |pid| !pid.as_ref().is_ok_and(|pid| *pid == own)).map(|pid| pid.map(ProcessId))
 }
 
 /// Finds the processes, other than this one, whose working directory is the data directory. A process that cannot be inspected
@@ -252,13 +232,13 @@ pub(crate) fn children(parent: ProcessId) -> io::Result<Vec<ProcessId>> {
     if let Ok(list) = std::fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")) {
         return Ok(list.split_whitespace().filter_map(|child| child.parse().ok()).map(ProcessId).collect());
     }
-    let scan = scan_with(|pid| Ok(ProcessStat::read(pid)?.is_some_and(|stat| stat.parent == parent.0)));
+    let scan = scan_with(|pid| Ok(proc::stat(pid)?.is_some_and(|stat| stat.ppid == parent.0)));
     scan.unseen.map_or(Ok(scan.found), Err)
 }
 
 /// Returns the processes in `found` whose parent is not among them: the postmaster and any stray processes.
 pub fn roots(found: &[ProcessId]) -> impl Iterator<Item = ProcessId> {
-    let is_child = |pid| matches!(live_stat(pid), Ok(Some(stat)) if found.contains(&ProcessId(stat.parent)));
+    let is_child = |pid| matches!(live_stat(pid), Ok(Some(stat)) if found.contains(&ProcessId(stat.ppid)));
     found.iter().copied().filter(move |pid| !is_child(*pid))
 }
 
@@ -291,11 +271,6 @@ pub(crate) fn open(pid: ProcessId) -> io::Result<Option<OwnedFd>> {
     }
 }
 
-/// Returns the name and the parent of a live process; `None` if it is gone.
-pub fn name_and_parent(pid: ProcessId) -> io::Result<Option<(String, ProcessId)>> {
-    Ok(live_stat(pid)?.map(|stat| (stat.name, ProcessId(stat.parent))))
-}
-
 /// A postmaster that was found, verified, and is watched.
 #[derive(Debug)]
 pub struct Watched {
@@ -322,7 +297,7 @@ pub fn hold(pid: ProcessId) -> io::Result<Option<Watched>> {
     if has_ended(&pidfd)? {
         return Ok(None);
     }
-    Ok(Some(Watched { postmaster: Postmaster { pid, start: StartTicks(stat.start_ticks) }, pidfd }))
+    Ok(Some(Watched { postmaster: Postmaster { pid, start: StartTicks(stat.starttime) }, pidfd }))
 }
 
 impl Watched {

@@ -3,8 +3,7 @@
 
 use super::protocol::RequestNumber;
 use super::state::Machine;
-use pgfo_core::Nanos;
-use pgfo_replay::BootNanos;
+use pgfo_replay::{BootNanos, Nanos};
 use serde::{Deserialize, Serialize};
 
 /// The frame that sets the reserve. A guard of an earlier release closes the connection when it receives one.

@@ -19,9 +19,8 @@ use super::reserve::Reserve;
 use super::signals::{self, Signals};
 use super::state::{Held, Machine};
 use super::stopped::Stopped;
-use pgfo_core::Nanos;
 use pgfo_events::Term;
-use pgfo_replay::BootNanos;
+use pgfo_replay::{BootNanos, Nanos};
 use pgfo_system::journal::Priority;
 use pgfo_system::os::boot_now;
 use rustix::event::{PollFd, PollFlags, poll};
@@ -513,7 +512,6 @@ impl Loop {
             Action::Notify(notice) => self.notify(&notice),
             Action::NotifyOne(client, notice) => self.clients.notify(Some(client), &notice),
             Action::Subscribe(client) => self.clients.subscribe(client),
-            Action::Seal(asker) => return Some(Input::SealTried(asker, self.seal())),
             Action::CheckRelease(asker, term) => return Some(self.check_release(asker, term)),
             Action::CheckDataDir => self.disk.request_check(),
             Action::Mark => self.disk.mark(),
@@ -543,16 +541,6 @@ impl Loop {
         None
     }
 
-    fn seal(&mut self) -> Result<(), String> {
-        match self.disk.seal(self.seal_wait()) {
-            SealResult::Sealed(_) => Ok(()),
-            SealResult::Failed(e) => Err(e.to_string()),
-            SealResult::Unknown => {
-                Err("the disk did not respond in time: it is unknown whether the seal was written".into())
-            }
-        }
-    }
-
     /// Returns how long to wait for a seal outside a fence. That wait must not delay the deadline.
     fn seal_wait(&self) -> Duration {
         let left = self.machine.wake_at().map_or(u64::MAX, |at| at.nanos_since(boot_now()));
@@ -562,7 +550,8 @@ impl Loop {
     /// An existing seal is flushed once more. A missing seal is not created here, because the release of an older term may
     /// arrive while PostgreSQL is the primary of a later term.
     fn check_release(&mut self, asker: Asker, term: Term) -> Input {
-        let sealed = self.disk.is_sealed(self.seal_wait()) && self.seal().is_ok();
+        let sealed = self.disk.is_sealed(self.seal_wait())
+            && matches!(self.disk.seal(self.seal_wait()), SealResult::Sealed(_));
         let left = (0..super::procs::EMPTY_SCANS_MIN)
             .map(|_| procs::scan(&self.dir).left())
             .max()

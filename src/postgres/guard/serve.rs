@@ -11,7 +11,7 @@ use super::procs::DataDir;
 use super::restore::{self, bind, make_run_dir};
 use super::run::{Loop, Sources};
 use super::signals::Signals;
-use pgfo_core::Nanos;
+use pgfo_replay::Nanos;
 use pgfo_system::journal::Priority;
 use pgfo_system::os::if_there;
 use rustix::mm::{MlockAllFlags, mlockall};
@@ -178,6 +178,6 @@ fn harden(log: &mut Log) {
 fn is_real_time() -> bool {
     /// SCHED_FIFO, SCHED_RR, SCHED_DEADLINE.
     const REAL_TIME: [u32; 3] = [1, 2, 6];
-    let policy = pgfo_system::os::ProcessStat::read("self").ok().and_then(|stat| stat?.policy);
+    let policy = pgfo_system::proc::stat("self").ok().and_then(|stat| stat?.policy);
     policy.is_some_and(|policy| REAL_TIME.contains(&policy))
 }

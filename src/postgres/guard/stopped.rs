@@ -6,6 +6,7 @@ use super::procs::{self, DataDir, EMPTY_SCANS_MIN, Watched};
 use super::protocol::{Postmaster, ProcessId, StartTicks};
 use pgfo_replay::BootNanos;
 use pgfo_system::os::{boot_now, if_there};
+use pgfo_system::proc::live_stat;
 use rustix::process::Signal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -71,8 +72,8 @@ impl Stopped {
     /// Reads the state of each process that was not yet seen to be stopped, and returns whether all have stopped or exited.
     fn confirm_signalled(&mut self) -> io::Result<bool> {
         for pid in self.signalled.clone() {
-            if let Some(stat) = procs::live_stat(pid)? {
-                let start = StartTicks(stat.start_ticks);
+            if let Some(stat) = live_stat(pid)? {
+                let start = StartTicks(stat.starttime);
                 if stat.state != 'T' && may_run(pid, start)? {
                     continue;
                 }
@@ -135,14 +136,13 @@ fn running(processes: impl Iterator<Item = (ProcessId, StartTicks)>) -> io::Resu
 /// Returns whether a process may execute its program. One that waits for a disk or a CPU with a pending SIGSTOP stops before it
 /// leaves the kernel. It may do so between two reads, so its state is read again.
 fn may_run(pid: ProcessId, start: StartTicks) -> io::Result<bool> {
-    let is_active = || {
-        procs::live_stat(pid)
-            .map(|stat| stat.is_some_and(|stat| stat.start_ticks == start.0 && stat.state != 'T'))
-    };
+    let is_active =
+        || live_stat(pid).map(|stat| stat.is_some_and(|stat| stat.starttime == start.0 && stat.state != 'T'));
     Ok(is_active()? && !is_pending(pid, &[Signal::STOP])? && is_active()?)
 }
 
-/// Returns whether one of these signals was sent to a process, and has not been delivered.
+/// Returns whether one of these signals was sent to a process, and has not been delivered. A suspension may ask this for every
+/// process, so it does not have `proc::status` parse the other fifty lines.
 fn is_pending(pid: ProcessId, signals: &[Signal]) -> io::Result<bool> {
     let Some(status) = if_there(std::fs::read(format!("/proc/{pid}/status")))? else { return Ok(false) };
     let mask = String::from_utf8_lossy(&status)

@@ -2,8 +2,8 @@
 //! reads the titles of the processes. That needs no session. All calls block.
 
 use crate::conninfo::ConnInfo;
-use crate::processes::process::{Postmaster, PostmasterError, age, children, signal_member, title};
-use pgfo_system::os::ProcessStat;
+use crate::processes::process::{Postmaster, PostmasterError, age, children, signal_member};
+use pgfo_system::proc;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::io;
@@ -93,7 +93,7 @@ pub fn terminate_abandoned_logins(data_dir: &Path, own: &ConnInfo) -> io::Result
     let mut terminated = 0;
     for (login, _) in abandoned.into_iter().skip(ABANDONED_MAX) {
         // A login that waits for the CPU or the disk is only slow.
-        if ProcessStat::read(login.pid)?.is_some_and(|it| it.state == 'S') {
+        if proc::stat(login.pid)?.is_some_and(|it| it.state == 'S') {
             terminated += usize::from(signal_member(data_dir, login.pid, Signal::TERM)?);
         }
     }
@@ -105,7 +105,7 @@ fn backends(data_dir: &Path) -> io::Result<Vec<Backend>> {
         Err(PostmasterError::NotRunning { .. } | PostmasterError::Malformed { .. }) => return Ok(Vec::new()),
         opened => opened.map_err(io::Error::other)?,
     };
-    let parsed = |pid| title(pid).map(|title| Backend::parse(pid, &title)).transpose();
+    let parsed = |pid| proc::title(pid).map(|title| Backend::parse(pid, &title)).transpose();
     children(postmaster.pid())?.into_iter().filter_map(parsed).collect()
 }
 

@@ -4,7 +4,7 @@
 use crate::connection::answer::{ProbeOutcome, SqlState};
 use crate::connection::link::{Connector, Link, LinkError};
 use crate::connection::sql;
-use pgfo_core::Nanos;
+use pgfo_replay::Nanos;
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -6,6 +6,7 @@ use super::probe::Prober;
 use crate::UNBOUNDED;
 use crate::connection::link::{Link, LinkError};
 use crate::processes::process::{Postmaster, ScanError, children, scan, signal_member};
+use pgfo_system::proc;
 use pgfo_system::program::stall::done_by;
 use rustix::process::Signal;
 use std::io;
@@ -99,11 +100,5 @@ pub(crate) fn signal_children(
 
 /// PostgreSQL gives each process a title, regardless of `update_process_title`. A process that has exited has no title.
 pub(crate) fn is_titled(pid: i32, titles: &[&str]) -> bool {
-    let title = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    let title = String::from_utf8_lossy(&title);
-    titles.iter().any(|t| title.contains(t))
-}
-
-pub(crate) fn cpu_ticks(pid: i32) -> Option<u64> {
-    Some(pgfo_system::os::ProcessStat::read(pid).ok()??.cpu_ticks)
+    proc::title(pid).is_ok_and(|title| titles.iter().any(|part| title.contains(part)))
 }

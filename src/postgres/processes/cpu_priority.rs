@@ -1,7 +1,8 @@
 //! Lowers the CPU priority of an overloaded instance. Without privileges, that is the only way to put pgfo ahead of it.
 
 use super::process::{children, open_member, postmaster_pid};
-use crate::guard::procs::{live_stat, pids};
+use crate::guard::procs::pids;
+use pgfo_system::proc::live_stat;
 use rustix::io::Errno;
 use rustix::process::{Pid, getpriority_process, setpriority_process};
 use std::io;
@@ -18,7 +19,7 @@ pub fn renice_if_overloaded(data_dir: &Path, nice: i32, runnable_min: usize) -> 
     // Each millisecond of CPU time may take a second here, so the newest processes come first, and none is read twice.
     let (mut found, mut runnable) = (vec![postmaster], 0);
     for pid in pids().collect::<io::Result<Vec<_>>>()?.into_iter().rev() {
-        let Some(child) = live_stat(pid)?.filter(|stat| stat.parent == postmaster) else { continue };
+        let Some(child) = live_stat(pid)?.filter(|stat| stat.ppid == postmaster) else { continue };
         found.push(pid.0);
         runnable += usize::from(child.state == 'R');
         if runnable >= runnable_min {

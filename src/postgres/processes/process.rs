@@ -1,9 +1,10 @@
 //! The processes of the local PostgreSQL, as the guard sees them. This module must never mistake a reused PID for a PostgreSQL
 //! process, or a failed check for the absence of a process (D3).
 
-use crate::guard::procs::{self, Inode, live_stat, pids, send};
+use crate::guard::procs::{self, Inode, pids, send};
 use crate::guard::protocol::ProcessId;
 use pgfo_system::os::{boot_now, cwd_inode, has_ended, if_there, is_gone, is_short, names_postgres};
+use pgfo_system::proc::{self, TICK_NANOS, live_stat, title};
 use rustix::process::Signal;
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -12,20 +13,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The unit of the times in `/proc`: a hundredth of a second on x86 and ARM.
-const TICK_NANOS: u64 = 10_000_000;
 /// The bit of SIGHUP in the signal masks of `/proc/PID/status`.
 const SIGHUP_BIT: u64 = 1;
 /// `postmaster.pid` has eight short lines.
 const PID_FILE_BYTES_MAX: u64 = 16 * 1024;
-
-/// The state of a live process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ProcessState {
-    Normal,
-    /// In uninterruptible sleep: not even SIGKILL ends the process now, and it may continue later.
-    Uninterruptible,
-}
 
 /// A live process whose working directory is the data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +25,6 @@ pub struct LiveProcess {
     pub parent: i32,
     /// The name of the process's program, at most 15 bytes.
     pub name: String,
-    pub state: ProcessState,
 }
 
 impl LiveProcess {
@@ -93,24 +83,16 @@ pub fn processes_in(
 }
 
 fn inspect_process(pid: i32, dir: Inode, owner: u32) -> Result<Option<LiveProcess>, ScanError> {
-    let stat = || {
-        live_stat(ProcessId(pid))
-            .map_err(|source| ScanError::Unreadable { path: proc_path(pid, "stat"), source })
-    };
+    let stat =
+        || live_stat(pid).map_err(|source| ScanError::Unreadable { path: proc_path(pid, "stat"), source });
     match cwd_inode(pid) {
-        Ok(cwd) if cwd == dir => Ok(stat()?.map(|stat| LiveProcess {
-            pid,
-            parent: stat.parent,
-            state: match stat.is_uninterruptible() {
-                true => ProcessState::Uninterruptible,
-                false => ProcessState::Normal,
-            },
-            name: stat.name,
-        })),
+        Ok(cwd) if cwd == dir => {
+            Ok(stat()?.map(|stat| LiveProcess { pid, parent: stat.ppid, name: stat.comm }))
+        }
         Err(e) if e.kind() == ErrorKind::PermissionDenied => {
             let is_owners = fs::metadata(format!("/proc/{pid}")).is_ok_and(|m| m.uid() == owner);
-            match stat()?.filter(|stat| is_owners && names_postgres(&stat.name)) {
-                Some(stat) => Err(ScanError::Hidden { pid, name: stat.name }),
+            match stat()?.filter(|stat| is_owners && names_postgres(&stat.comm)) {
+                Some(stat) => Err(ScanError::Hidden { pid, name: stat.comm }),
                 None => Ok(None),
             }
         }
@@ -124,16 +106,10 @@ fn proc_path(pid: i32, what: &str) -> PathBuf {
     PathBuf::from(format!("/proc/{pid}/{what}"))
 }
 
-/// Returns a process's command line or title, or an empty string if the process has exited.
-pub(crate) fn title(pid: i32) -> io::Result<String> {
-    let title = if_there(pgfo_system::limited::read(proc_path(pid, "cmdline")))?.unwrap_or_default();
-    Ok(String::from_utf8_lossy(&title).into_owned())
-}
-
 /// Returns how long ago a process was started, or zero if it has exited.
 pub(crate) fn age(pid: i32) -> io::Result<Duration> {
-    let Some(stat) = live_stat(ProcessId(pid))? else { return Ok(Duration::ZERO) };
-    let started = stat.start_ticks.saturating_mul(TICK_NANOS);
+    let Some(stat) = live_stat(pid)? else { return Ok(Duration::ZERO) };
+    let started = stat.starttime.saturating_mul(TICK_NANOS);
     Ok(Duration::from_nanos(boot_now().0.saturating_sub(started)))
 }
 
@@ -181,7 +157,7 @@ pub(crate) fn signal_member(data_dir: &Path, pid: i32, signal: Signal) -> io::Re
 /// Why the postmaster could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum PostmasterError {
-    /// There is no `postmaster.pid`, or the process that it names has exited or is a different process.
+    /// `postmaster.pid` is missing, names no postmaster of this directory, or was left empty by a crash.
     #[error("no postmaster is running in {data_dir}")]
     NotRunning { data_dir: PathBuf },
     /// `postmaster.pid` exists but has no usable contents. A postmaster may be writing it right now.
@@ -233,13 +209,10 @@ pub(crate) struct Scheduling {
 impl Scheduling {
     /// Returns `None` if the process has not received a SIGHUP that was sent to it, or cannot be inspected.
     pub(crate) fn without_pending_reload(pid: i32) -> Option<Self> {
-        let text = pgfo_system::limited::read_to_string(format!("/proc/{pid}/status")).ok()?;
-        let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
-        let mask = |name: &str| u64::from_str_radix(field(name)?, 16).ok();
-        let number = |name: &str| field(name)?.parse::<u64>().ok();
-        let sleeps = field("State:")?.starts_with('S');
-        let switches = number("voluntary_ctxt_switches:")? + number("nonvoluntary_ctxt_switches:")?;
-        ((mask("SigPnd:")? | mask("ShdPnd:")?) & SIGHUP_BIT == 0).then_some(Self { sleeps, switches })
+        let status = proc::status(pid).ok()??;
+        let sleeps = status.state.starts_with('S');
+        let switches = status.voluntary_ctxt_switches? + status.nonvoluntary_ctxt_switches?;
+        ((status.sigpnd | status.shdpnd) & SIGHUP_BIT == 0).then_some(Self { sleeps, switches })
     }
 }
 
@@ -255,14 +228,19 @@ impl Postmaster {
     /// Opens the postmaster that runs in `data_dir`.
     pub fn open(data_dir: &Path) -> Result<Self, PostmasterError> {
         let not_running = || PostmasterError::NotRunning { data_dir: data_dir.to_path_buf() };
-        let pid = postmaster_pid(data_dir)?.ok_or_else(not_running)?;
+        let is_unused = || scan(data_dir).is_ok_and(|found| !found.iter().any(|it| names_postgres(&it.name)));
+        let pid = match postmaster_pid(data_dir) {
+            // A crash can leave the file empty. A postmaster that is writing it already works in the directory.
+            Err(PostmasterError::Malformed { .. }) if is_unused() => return Err(not_running()),
+            named => named?.ok_or_else(not_running)?,
+        };
         let opened = open_member(data_dir, pid);
         let opened =
             opened.map_err(|source| PostmasterError::Unreadable { path: proc_path(pid, "cwd"), source });
         let pidfd = opened?.ok_or_else(not_running)?;
         let unreadable = |source| PostmasterError::Unreadable { path: proc_path(pid, "stat"), source };
-        let stat = live_stat(ProcessId(pid)).map_err(unreadable)?.ok_or_else(not_running)?;
-        Ok(Self { pid, start_ticks: stat.start_ticks, pidfd })
+        let stat = live_stat(pid).map_err(unreadable)?.ok_or_else(not_running)?;
+        Ok(Self { pid, start_ticks: stat.starttime, pidfd })
     }
 
     pub const fn pid(&self) -> i32 {
@@ -304,12 +282,8 @@ mod tests {
 
     #[test]
     fn a_command_that_postgresql_runs_belongs_to_it() {
-        let process = |(pid, parent, name): (i32, i32, &str)| LiveProcess {
-            pid,
-            parent,
-            name: name.to_owned(),
-            state: ProcessState::Normal,
-        };
+        let process =
+            |(pid, parent, name): (i32, i32, &str)| LiveProcess { pid, parent, name: name.to_owned() };
         let found =
             [(2, 1, "postgres"), (3, 2, "sh"), (4, 3, "cp"), (5, 1, "bash"), (6, 5, "tar")].map(process);
         assert_eq!(

@@ -4,6 +4,7 @@
 use pgfo_events::Lsn;
 use pgfo_system::control_file::ControlFile;
 use pgfo_system::os::if_there;
+use pgfo_system::proc;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
@@ -59,19 +60,20 @@ impl Remains {
 
 /// Returns the service manager's unit that runs a process, unless the same unit also runs this process.
 pub fn unit_of(pid: i32) -> io::Result<Option<String>> {
-    let own = fs::read_to_string("/proc/self/cgroup")?;
-    let its = fs::read_to_string(format!("/proc/{pid}/cgroup"))?;
+    let own = proc::control_groups("self")?;
+    let its = proc::control_groups(pid)?;
+    let is_users = its.iter().any(|(_, path)| path.contains("/user@"));
     // A process stays in the control group of a unit that has stopped, such as Patroni's. That unit starts nothing again.
     let has_stopped = |unit: &String| {
         let active = Path::new(ACTIVE_UNITS);
-        !its.contains("/user@") && active.is_dir() && !active.join(format!("invocation:{unit}")).is_symlink()
+        !is_users && active.is_dir() && !active.join(format!("invocation:{unit}")).is_symlink()
     };
     Ok(unit_in(&its, &own).filter(|unit| !has_stopped(unit)))
 }
 
 /// The service manager keeps its units in its own hierarchy (cgroups(7)): `N:name=systemd:PATH` with cgroups version 1,
 /// otherwise `0::PATH`. If both exist, either may be the empty one.
-fn unit_in(its: &str, own: &str) -> Option<String> {
+fn unit_in(its: &[(String, String)], own: &[(String, String)]) -> Option<String> {
     ["name=systemd", ""].into_iter().find_map(|hierarchy| {
         let path = path_in(its, hierarchy)?;
         let unit = path.rsplit('/').next().filter(|leaf| leaf.ends_with(".service"))?;
@@ -79,9 +81,8 @@ fn unit_in(its: &str, own: &str) -> Option<String> {
     })
 }
 
-fn path_in<'c>(cgroups: &'c str, hierarchy: &str) -> Option<&'c str> {
-    let mut lines = cgroups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
-    lines.find(|(name, _)| *name == hierarchy).map(|(_, path)| path)
+fn path_in<'c>(groups: &'c [(String, String)], hierarchy: &str) -> Option<&'c str> {
+    groups.iter().find(|(controllers, _)| controllers == hierarchy).map(|(_, path)| path.as_str())
 }
 
 #[cfg(test)]
@@ -90,19 +91,21 @@ mod tests {
 
     #[test]
     fn the_unit_is_the_postmasters_own() {
-        let pgfo = "0::/system.slice/pgfo.service\n";
-        let debian = "0::/system.slice/system-postgresql.slice/postgresql@15-main.service\n";
-        assert_eq!(unit_in(debian, pgfo), Some("postgresql@15-main.service".to_owned()));
-        assert_eq!(unit_in(pgfo, pgfo), None, "the daemon started it");
-        assert_eq!(unit_in("0::/user.slice/user-0.slice/session-5.scope\n", pgfo), None);
-        assert_eq!(unit_in("0::/\n", "0::/\n"), None);
-        let hybrid = "5:memory:/x\n1:name=systemd:/system.slice/postgresql.service\n0::/y.service\n";
-        assert_eq!(unit_in(hybrid, pgfo), Some("postgresql.service".to_owned()));
-        let empty = |path: &str| format!("1:name=systemd:/\n0::{path}\n");
-        let ours = empty("/system.slice/pgfo.service");
-        let theirs = empty("/system.slice/postgresql@15-main.service");
-        assert_eq!(unit_in(&theirs, &ours), Some("postgresql@15-main.service".to_owned()));
-        assert_eq!(unit_in(&ours, &ours), None);
+        let v2 = |path: &str| vec![(String::new(), path.to_owned())];
+        let hybrid =
+            |v1: &str, path: &str| [vec![("name=systemd".to_owned(), v1.to_owned())], v2(path)].concat();
+        let (pgfo, debian) = (
+            "/system.slice/pgfo.service",
+            "/system.slice/system-postgresql.slice/postgresql@15-main.service",
+        );
+        let unit = Some("postgresql@15-main.service".to_owned());
+        assert_eq!(unit_in(&v2(debian), &v2(pgfo)), unit);
+        assert_eq!(unit_in(&v2(pgfo), &v2(pgfo)), None, "the daemon started it");
+        assert_eq!(unit_in(&v2("/user.slice/user-0.slice/session-5.scope"), &v2(pgfo)), None);
+        assert_eq!(unit_in(&v2("/"), &v2("/")), None);
+        assert_eq!(unit_in(&hybrid(debian, "/y.service"), &v2(pgfo)), unit);
+        assert_eq!(unit_in(&hybrid("/", debian), &hybrid("/", pgfo)), unit);
+        assert_eq!(unit_in(&hybrid("/", pgfo), &hybrid("/", pgfo)), None);
         assert!(unit_of(i32::MAX).is_err());
     }
 

@@ -1,8 +1,8 @@
 //! Readiness checks that need the data directory.
 
 use crate::processes::process::postmaster_pid;
-use crate::start::data_directory::is_mount;
 use pgfo_system::finding::{Check, Finding};
+use pgfo_system::proc::is_mount_point;
 use std::path::Path;
 
 /// At most this many entries are counted.
@@ -49,9 +49,8 @@ pub fn missing_tablespace(data_dir: &Path) -> Option<Finding> {
 /// because PostgreSQL replaces the file with a new one, which a mount point does not allow.
 pub fn fixed_settings(data_dir: &Path) -> Option<Finding> {
     let pid = postmaster_pid(data_dir).ok()??;
-    let mounts = std::fs::read_to_string(format!("/proc/{pid}/mountinfo")).ok()?;
     let file = data_dir.canonicalize().ok()?.join("postgresql.auto.conf");
-    is_mount(&mounts, &file).then(|| {
+    is_mount_point(pid, &file).ok()?.then(|| {
         let what = format!(
             "{} is a mount point, so ALTER SYSTEM cannot replace it: this member can neither be promoted nor follow \
              a new primary",
@@ -72,14 +71,6 @@ fn segment(name: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_mounted_file_is_found_among_the_mounts() {
-        let mounts = "22 1 0:20 / / rw - ext4 /dev/vda rw\n\
-            96 22 0:20 /x /data/postgresql.auto.conf ro - ext4 /dev/vda rw\n";
-        assert!(is_mount(mounts, Path::new("/data/postgresql.auto.conf")));
-        assert!(!is_mount(mounts, Path::new("/data")));
-    }
 
     #[test]
     fn a_tablespace_whose_disk_is_not_mounted_is_named() {

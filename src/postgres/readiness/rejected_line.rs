@@ -4,10 +4,11 @@
 use crate::connection::outcome::{OperationError, Outcome};
 use crate::session::Session;
 use crate::sessionless::Sessionless;
-use crate::start::data_directory::{is_mount, refusal};
+use crate::start::data_directory::refusal;
 use pgfo_system::finding::{Check, Finding};
 use pgfo_system::limited;
 use pgfo_system::os::{if_there, write_whole};
+use pgfo_system::proc::is_mount_point;
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -86,7 +87,7 @@ impl RejectedLine {
         if let Some(why) = file.ancestors().take(2).find_map(refusal) {
             return Err(io::Error::other(why));
         }
-        if is_mount(&std::fs::read_to_string("/proc/self/mountinfo")?, &file) {
+        if is_mount_point("self", &file)? {
             return Err(io::Error::other("the file is a mount point"));
         }
         let text = limited::read(&file)?;

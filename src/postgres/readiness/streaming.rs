@@ -5,15 +5,12 @@ use super::super::conninfo::ConnInfo;
 use super::login::{Refused, remedy};
 use crate::failover::settings::Setting;
 use crate::processes::process::postmaster_pid;
+use pgfo_system::proc;
 use pgfo_system::program::run_async;
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
-use std::path::{Path, PathBuf};
+use pgfo_system::raw_text::os_string;
+use std::path::PathBuf;
 use tokio::process::Command;
 use tokio::time::Instant;
-
-/// An environment is normally a few kilobytes.
-const ENVIRONMENT_BYTES_MAX: usize = 1024 * 1024;
 
 /// libpq's messages, in the C locale, for a server that could not be contacted or did not respond.
 const NOT_REACHED: [&str; 8] = [
@@ -67,8 +64,12 @@ impl Stream {
         let mut command = Command::new(&program);
         // Reads no startup file and never prompts for a password.
         command.args(["-X", "-w", "-A", "-t", "-d"]).arg(line).args(["-c", "IDENTIFY_SYSTEM"]);
-        if let Some(environment) = environment_of_postmaster(&self.data_dir) {
-            command.env_clear().envs(environment);
+        // If the postmaster's environment cannot be read, that of this process is used.
+        if let Ok(Some(postmaster)) = postmaster_pid(&self.data_dir)
+            && let Ok(variables) = proc::environment(postmaster)
+        {
+            command.env_clear();
+            command.envs(variables.iter().map(|(name, value)| (os_string(name), os_string(value))));
         }
         command.env("LC_ALL", "C").current_dir("/");
         if let Some(password) = password {
@@ -99,18 +100,6 @@ fn judged(said: &str, upstream: &ConnInfo) -> Refused {
     }
     let remedy = remedy(&words, upstream, true);
     Refused::ForGood { words, remedy }
-}
-
-/// Returns the environment that the postmaster was started with, or `None` if it cannot be read. This process's environment is
-/// then used instead.
-fn environment_of_postmaster(data_dir: &Path) -> Option<Vec<(OsString, OsString)>> {
-    let pid = postmaster_pid(data_dir).ok()??;
-    let bytes = std::fs::read(format!("/proc/{pid}/environ")).ok()?;
-    let pair = |entry: &[u8]| {
-        let at = entry.iter().position(|b| *b == b'=').filter(|at| *at > 0)?;
-        Some((OsString::from_vec(entry[..at].to_vec()), OsString::from_vec(entry[at + 1..].to_vec())))
-    };
-    (bytes.len() <= ENVIRONMENT_BYTES_MAX).then(|| bytes.split(|b| *b == 0).filter_map(pair).collect())
 }
 
 #[cfg(test)]

@@ -142,6 +142,8 @@ fn stream(
     let label = format!("--label={COPY_LABEL}");
     let rate = job.copy_rate_max.map(|rate| format!("--max-rate={}k", rate >> 10));
     let mut arguments = vec![&source, "--wal-method=stream", mode, "--progress", "--no-password", &label];
+    // The slots on the primary follow the reported position, which is otherwise up to 10 s old.
+    arguments.push("--status-interval=1");
     arguments.extend(directories.iter().chain(&rate).map(String::as_str));
     if checkpoint.is_spread {
         on_news(News::Step(Step::Checkpoint));

@@ -1,10 +1,10 @@
 //! Moves files and directories that may contain mount points. A mount point stays in place, and its contents are moved.
 
 use super::copy;
+use pgfo_system::proc;
 use std::ffi::OsString;
 use std::fs;
 use std::io;
-use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -17,16 +17,11 @@ pub(super) struct Mounts(Vec<PathBuf>);
 
 impl Mounts {
     pub(super) fn read() -> io::Result<Self> {
-        Ok(Self::parse(&fs::read("/proc/self/mountinfo")?))
-    }
-
-    fn parse(table: &[u8]) -> Self {
-        let points =
-            table.split(|byte| *byte == b'\n').filter_map(|line| line.split(|byte| *byte == b' ').nth(4));
-        let mut points: Vec<PathBuf> = points.map(unescaped).collect();
+        let mut points: Vec<PathBuf> =
+            proc::mounts("self")?.into_iter().map(|mount| mount.mount_point).collect();
         points.sort();
         points.dedup();
-        Self(points)
+        Ok(Self(points))
     }
 
     /// Returns the mount points at or below a canonical path.
@@ -100,19 +95,6 @@ fn holds_no_file(path: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// The kernel writes a space as `\040`.
-fn unescaped(mut field: &[u8]) -> PathBuf {
-    let mut bytes = Vec::new();
-    while let [first, rest @ ..] = field {
-        let digits =
-            rest.get(..3).filter(|_| *first == b'\\').and_then(|digits| std::str::from_utf8(digits).ok());
-        let code = digits.and_then(|digits| u8::from_str_radix(digits, 8).ok());
-        bytes.push(code.unwrap_or(*first));
-        field = if code.is_some() { &rest[3..] } else { rest };
-    }
-    OsString::from_vec(bytes).into()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -124,8 +106,7 @@ mod tests {
         fs::create_dir_all(data.join("base/5").join(LOST_AND_FOUND)).unwrap();
         fs::create_dir(&work).unwrap();
         fs::write(data.join("base/5/7"), "rows").unwrap();
-        let line = format!("36 35 98:0 / {}/da\\040ta/base/5 rw - ext4 /dev/a rw\n", outer.path().display());
-        let mounts = Mounts::parse(line.as_bytes());
+        let mounts = Mounts(vec![data.join("base/5")]);
         assert!(!mounts.is_emptied(&data.join("base")).unwrap());
         mounts.transfer(&data.join("base"), &work.join("base")).unwrap();
         assert!(mounts.is_emptied(&data.join("base")).unwrap());

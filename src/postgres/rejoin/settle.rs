@@ -16,10 +16,9 @@ use crate::{
 };
 use pgfo_system::os::if_there;
 use pgfo_system::wait::Wait;
+use pgfo_system::{proc, raw_text};
 use rustix::process::Signal;
-use std::ffi::OsStr;
 use std::io;
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
@@ -49,10 +48,11 @@ impl PrivateInstance {
             Err(PostmasterError::NotRunning { .. }) => return Ok(None),
             opened => opened.map_err(io::Error::other)?,
         };
-        let line = std::fs::read(format!("/proc/{}/cmdline", postmaster.pid()))?;
-        let file = line.split(|byte| *byte == 0).find_map(|word| word.strip_prefix(b"hba_file="));
-        let file = file.map(|file| Path::new(OsStr::from_bytes(file))).filter(|file| file.ends_with(ALONE));
-        Ok(file.and_then(Path::parent).map(|dir| Self { postmaster, state_dir: dir.to_owned() }))
+        let arguments = proc::arguments(postmaster.pid())?;
+        let file = arguments.iter().find_map(|word| word.strip_prefix("hba_file="));
+        let file =
+            file.map(|file| PathBuf::from(raw_text::os_string(file))).filter(|file| file.ends_with(ALONE));
+        Ok(file.as_deref().and_then(Path::parent).map(|dir| Self { postmaster, state_dir: dir.to_owned() }))
     }
 
     /// Requests a fast shutdown if the rejoin has ended, and returns whether it did.

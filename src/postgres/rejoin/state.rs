@@ -7,6 +7,7 @@ use super::error::{RejoinError, at};
 use crate::guard::procs;
 use crate::guard::protocol::ProcessId;
 use pgfo_system::os::if_there;
+use pgfo_system::proc;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::FlockOperation;
 use rustix::io::{Errno, FdFlags, fcntl_setfd};
@@ -219,8 +220,8 @@ fn holders(file: &File) -> io::Result<Vec<ProcessId>> {
 /// alone.
 fn end_leftover(pid: ProcessId) -> io::Result<()> {
     let Some(process) = procs::open(pid)? else { return Ok(()) };
-    let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-    if !["sh", "dash", "bash", "pg_rewind", "pg_basebackup"].contains(&name.trim_end()) {
+    let name = proc::name(pid).unwrap_or_default();
+    if !["sh", "dash", "bash", "pg_rewind", "pg_basebackup"].contains(&name.as_str()) {
         return Ok(());
     }
     if procs::send(&process, Signal::KILL)? {

@@ -1,19 +1,13 @@
 //! Checks whether a standby delays replay on purpose. This module changes nothing.
 
-use crate::connection::link::Connector;
 use crate::connection::outcome::Outcome;
 use crate::session::Session;
-use std::path::Path;
+
 use tokio::time::Instant;
 
 /// The delay in milliseconds, which is the setting's unit. Zero on a release that does not have the setting.
 const DELAY: &str =
     "SELECT coalesce(max(setting::bigint), 0) FROM pg_settings WHERE name = 'recovery_min_apply_delay'";
-
-/// Returns the replay delay, in milliseconds, of the server that `connector` points at.
-pub async fn replay_delay(connector: Connector, deadline: Instant) -> Outcome<i64> {
-    Session::new(connector, Path::new("")).replay_delay(deadline).await
-}
 
 impl Session {
     /// Returns the replay delay in milliseconds.

@@ -4,7 +4,8 @@
 use super::processes::Children;
 use crate::conninfo::ConnInfo;
 use crate::processes::process::{Postmaster, PostmasterError, signal_member};
-use pgfo_system::os::{ProcessStat, boot_now};
+use pgfo_system::os::boot_now;
+use pgfo_system::proc;
 use rustix::process::Signal;
 use std::io;
 use std::path::Path;
@@ -13,7 +14,6 @@ use std::path::Path;
 const WAITING_MAX: usize = 2;
 /// pgfo has given up a login of this age, in clock ticks of 10 ms. It would take the termination of a younger one for a shutdown.
 const ABANDONED_TICKS: u64 = 600;
-const NANOS_PER_TICK: u64 = 10_000_000;
 
 /// Returns the processes whose login has the role and the database of `login`, and waits for a lock. The oldest comes first.
 pub(crate) fn waiting_logins(data_dir: &Path, login: &ConnInfo) -> io::Result<Vec<i32>> {
@@ -26,9 +26,9 @@ pub(crate) fn waiting_logins(data_dir: &Path, login: &ConnInfo) -> io::Result<Ve
 /// Terminates the abandoned logins except the newest, and returns their number.
 pub fn terminate_waiting_logins(data_dir: &Path, login: &ConnInfo) -> io::Result<usize> {
     let waiting = waiting_logins(data_dir, login)?;
-    let (now, mut terminated) = (boot_now().0 / NANOS_PER_TICK, 0);
+    let (now, mut terminated) = (boot_now().0 / proc::TICK_NANOS, 0);
     for pid in waiting.into_iter().rev().skip(WAITING_MAX) {
-        if ProcessStat::read(pid)?.is_some_and(|it| it.start_ticks + ABANDONED_TICKS <= now) {
+        if proc::stat(pid)?.is_some_and(|stat| stat.starttime + ABANDONED_TICKS <= now) {
             terminated += usize::from(signal_member(data_dir, pid, Signal::TERM)?);
         }
     }

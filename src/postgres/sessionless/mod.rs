@@ -17,7 +17,8 @@ use crate::connection::answer::{Answer, PostmasterStart, ProbeOutcome};
 use crate::connection::outcome::{OperationError, Outcome};
 use crate::conninfo::ConnInfo;
 use crate::processes::process::{Postmaster, PostmasterError, Scheduling, lock_file_time, open_member};
-use pgfo_system::os::{ProcessStat, has_ended, if_there};
+use pgfo_system::os::{has_ended, if_there};
+use pgfo_system::proc;
 use processes::Children;
 use progress::Progress;
 use rustix::process::Signal;
@@ -33,7 +34,9 @@ use tokio::time::{Instant, timeout_at};
 /// a login that hangs would use up the time of its operation.
 static PUBLISHED: std::sync::Mutex<Vec<Weak<Sessionless>>> = std::sync::Mutex::new(Vec::new());
 
-/// One recovery of the postmaster in a data directory.
+/// One recovery of the postmaster in a data directory. `Debug` omits the settings, which can contain a password.
+#[derive(derive_more::Debug)]
+#[debug("Sessionless({})", data_dir.display())]
 pub struct Sessionless {
     data_dir: PathBuf,
     postmaster: Postmaster,
@@ -43,13 +46,6 @@ pub struct Sessionless {
     settings: Arc<Settings>,
     /// Held during each change of `postgresql.auto.conf`.
     writing: Arc<Mutex<()>>,
-}
-
-/// The settings can contain a password.
-impl std::fmt::Debug for Sessionless {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Sessionless({})", self.data_dir.display())
-    }
 }
 
 impl Sessionless {
@@ -113,7 +109,7 @@ impl Sessionless {
 
     /// Returns whether this answer is known to come from a session of the same postmaster. The session must still be open.
     pub fn has_given(&self, answer: &Answer) -> bool {
-        matches!(ProcessStat::read(answer.backend_pid), Ok(Some(it)) if it.parent == self.postmaster.pid())
+        matches!(proc::stat(answer.backend_pid), Ok(Some(backend)) if backend.ppid == self.postmaster.pid())
             && matches!(self.postmaster.has_died(), Ok(false))
     }
 

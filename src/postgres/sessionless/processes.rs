@@ -2,9 +2,10 @@
 
 use crate::conninfo::{ConnInfo, Host};
 use crate::format::wal_files::is_segment_name;
-use crate::processes::process::{Postmaster, Scheduling, children, title};
+use crate::processes::process::{Postmaster, Scheduling, children};
 use pgfo_system::os::if_there;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use pgfo_system::proc::{self, title};
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::Path;
 use std::{fs, io};
 
@@ -113,13 +114,11 @@ pub(super) fn open_segment(pid: i32) -> io::Result<Option<String>> {
 /// Returns the host to which a WAL receiver is connected. The files alone may name one that it has not tried yet.
 pub(super) fn sender(receiver: i32, hosts: &[Host]) -> io::Result<Option<Host>> {
     let (files, mut peers) = (open_files(receiver)?, Vec::new());
-    for table in ["tcp", "tcp6"] {
-        let sockets = if_there(fs::read_to_string(format!("/proc/{receiver}/net/{table}")))?;
-        for line in sockets.unwrap_or_default().lines() {
-            if let [_, _, peer, _, _, _, _, _, _, inode, ..] = line.split_whitespace().collect::<Vec<_>>()[..]
-                && files.contains(&format!("socket:[{inode}]"))
-            {
-                peers.extend(socket_address(peer));
+    for table in proc::TCP_TABLES {
+        for socket in proc::tcp_sockets(receiver, table)? {
+            let proc::TcpNetEntry { inode, remote_address: peer, .. } = socket?;
+            if files.contains(&format!("socket:[{inode}]")) {
+                peers.push(SocketAddr::new(peer.ip().to_canonical(), peer.port()));
             }
         }
     }
@@ -132,14 +131,4 @@ pub(super) fn sender(receiver: i32, hosts: &[Host]) -> io::Result<Option<Host>> 
         }
     };
     Ok(hosts.iter().find(is_peer).cloned())
-}
-
-/// The kernel prints an address as 32-bit words in the host's byte order.
-fn socket_address(text: &str) -> Option<SocketAddr> {
-    let (words, port) = text.split_once(':')?;
-    let word = |at: usize| Some(u32::from_str_radix(words.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
-    let bytes = (0..words.len()).step_by(8).map(word).collect::<Option<Vec<_>>>()?.concat();
-    let short = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
-    let address = short.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok()?;
-    Some(SocketAddr::new(address.to_canonical(), u16::from_str_radix(port, 16).ok()?))
 }

@@ -14,7 +14,7 @@ use crate::wal::store::LocalWal;
 use crate::wal::timelines::newer_timeline_in_wal;
 use pgfo_events::{Lsn, Timeline};
 use pgfo_system::control_file::ControlFile;
-use pgfo_system::os::ProcessStat;
+use pgfo_system::proc;
 use std::collections::BTreeSet;
 use std::io;
 
@@ -47,7 +47,7 @@ impl Progress {
         was_open: bool,
     ) -> io::Result<Option<Answer>> {
         let dir = &settings.data_dir;
-        let runs = ProcessStat::read(postmaster)?.is_some_and(|it| !matches!(it.state, 'T' | 't' | 'Z'));
+        let runs = proc::can_run(postmaster)?;
         if !runs || is_stopping(dir) || !dir.join(SEAL_FILE).exists() {
             return Ok(None);
         }

@@ -14,8 +14,8 @@ use crate::format::version::data_major;
 use crate::format::version_table::{Feature, Version};
 use crate::start::listening::Reach;
 use pgfo_events::StartCheck;
-use pgfo_system::finding::fixed_words::BELOW_PRIMARY;
 use pgfo_system::os::{as_user, if_there};
+use pgfo_system::proc;
 use pgfo_system::program::{Limit, Run as _};
 use rustix::fs::{Access, access};
 use std::ffi::OsString;
@@ -240,7 +240,7 @@ impl<'a> Trial<'a> {
             ["shared_buffers=1MB", "wal_buffers=-1", "max_worker_processes=0", "log_error_verbosity=default"];
         overrides.extend(quiet.into_iter().chain(small).map(str::to_owned));
         // The running server may hold the huge pages. If the host has none, `huge_pages = on` fails as it would at a restart.
-        if kernel_memory("HugePages_Total:")? > 0 {
+        if proc::memory()?.hugepages_total.is_some_and(|pages| pages > 0) {
             overrides.push("huge_pages=off".to_owned());
         }
         let overrides = overrides.into_iter().flat_map(|setting| ["-c".into(), setting.into()]);
@@ -361,7 +361,8 @@ impl<'a> Trial<'a> {
     /// The trial allocates little shared memory, because the running server still holds its own.
     fn check_memory(&self) -> Result<(), Stop> {
         let buffers_mb = (self.number("shared_buffers")? * self.number("block_size")?) >> 20;
-        let host_mb = (kernel_memory("MemTotal:")? + kernel_memory("SwapTotal:")?) >> 10;
+        let memory = proc::memory()?;
+        let host_mb = (memory.mem_total + memory.swap_total) >> 20;
         require(buffers_mb <= host_mb, || {
             format!(
                 "shared_buffers is {buffers_mb} MB, but the host has only {host_mb} MB of memory and swap"
@@ -405,7 +406,7 @@ impl<'a> Trial<'a> {
         })?;
         self.lowered_limits()?.first().map_or(Ok(()), |(name, value, least)| {
             Err(Stop::BelowPrimary(format!(
-                "{name} is {value}, but {BELOW_PRIMARY} of {least}, until it has replayed the primary's restart with a lower one"
+                "{name} is {value}, but a standby needs at least the primary's value of {least}, until it has replayed the primary's restart with a lower one"
             )))
         })
     }
@@ -459,13 +460,4 @@ impl<'a> Trial<'a> {
         }
         Ok(Output { success: status.success(), stdout, stderr })
     }
-}
-
-/// Returns a number from `/proc/meminfo`; 0 if the kernel has no such line.
-fn kernel_memory(label: &str) -> io::Result<u64> {
-    let text = fs::read_to_string("/proc/meminfo")?;
-    Ok(text
-        .lines()
-        .find_map(|line| line.strip_prefix(label)?.split_whitespace().next()?.parse().ok())
-        .unwrap_or(0))
 }

@@ -159,8 +159,3 @@ pub(crate) fn refusal(path: &Path) -> Option<String> {
         .filter(|why| *why != rustix::io::Errno::NOENT)?;
     Some(format!("{} is not writable ({why})", path.display()))
 }
-
-/// Returns whether `mounts`, in the format of `/proc/PID/mountinfo`, has a mount at `path`.
-pub(crate) fn is_mount(mounts: &str, path: &Path) -> bool {
-    mounts.lines().any(|line| line.split(' ').nth(4).is_some_and(|at| Path::new(at) == path))
-}

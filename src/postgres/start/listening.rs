@@ -1,6 +1,6 @@
 //! From where an instance accepts TCP connections. `postmaster.pid` has only its first address.
 
-use pgfo_system::os::if_there;
+use pgfo_system::proc;
 use std::io;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,26 +22,8 @@ impl Reach {
 
     /// Judges the sockets that listen on `port` now.
     pub(crate) fn of_port(port: u16) -> io::Result<Self> {
-        // The kernel prints an address as 32-bit words in the host's byte order.
-        let word = |bytes| format!("{:08X}", u32::from_ne_bytes(bytes));
-        let loopback = [word([127, 0, 0, 1]), format!("{:0>32}", word([0, 0, 0, 1]))];
-        let (suffix, mut reach) = (format!(":{port:04X}"), Self::Nowhere);
-        for table in ["tcp", "tcp6"] {
-            let sockets = if_there(std::fs::read_to_string(format!("/proc/net/{table}")))?;
-            for line in sockets.unwrap_or_default().lines() {
-                // 0A is the state LISTEN.
-                if let [_, local, _, "0A", ..] = line.split_whitespace().collect::<Vec<_>>()[..]
-                    && let Some(address) = local.strip_suffix(&suffix)
-                {
-                    reach = reach.max(if loopback.iter().any(|it| it == address) {
-                        Self::Host
-                    } else {
-                        Self::Network
-                    });
-                }
-            }
-        }
-        Ok(reach)
+        let reaches = proc::listeners(port)?.into_iter().map(|ip| Self::of_address(&ip.to_string()));
+        Ok(reaches.max().unwrap_or(Self::Nowhere))
     }
 }
 

@@ -8,7 +8,7 @@ use pgfo_postgres::format::auth_file::{Rule, unquoted};
 use pgfo_postgres::format::shell::simple_commands;
 use pgfo_postgres::format::values::{boolean, list};
 use pgfo_postgres::start_error;
-use pgfo_system::limited;
+use pgfo_system::proc;
 use pgfo_system::program::{Limit, Run as _};
 use pgfo_system::raw_text::os_string;
 use std::collections::{BTreeMap, BTreeSet};
@@ -243,20 +243,16 @@ impl Requirements<'_> {
     }
 
     fn memory(&self) -> anyhow::Result<Vec<String>> {
-        let text = limited::read_to_string("/proc/meminfo").context("could not read /proc/meminfo")?;
-        let number = |label: &str| {
-            let line = text.lines().find_map(|line| line.strip_prefix(label));
-            line.and_then(|rest| rest.split_whitespace().next()?.parse::<f64>().ok()).unwrap_or(0.0)
-        };
+        let memory = proc::memory().context("could not read /proc/meminfo")?;
         let own = "or give this host its own value and list the setting in may_differ of pgfo.toml";
         let (buffers, mut missing) = (self.value("shared_buffers"), Vec::new());
         let bytes = self.primary.kind("shared_buffers").of("shared_buffers").quantity(buffers);
-        if bytes > Some((number("MemTotal:") + number("SwapTotal:")) * 1024.0) {
+        if bytes > Some((memory.mem_total + memory.swap_total) as f64) {
             missing.push(format!(
                 "shared_buffers is {buffers}, which exceeds this host's memory: add memory, {own}"
             ));
         }
-        if boolean(self.value("huge_pages")) == Some(true) && number("HugePages_Total:") < 1.0 {
+        if boolean(self.value("huge_pages")) == Some(true) && memory.hugepages_total.unwrap_or(0) == 0 {
             missing.push(format!("huge_pages is on, but this host has none: set vm.nr_hugepages, {own}"));
         }
         Ok(missing)

@@ -60,9 +60,10 @@ impl Value {
     }
 }
 
-/// The configuration of one member. Settings have lower-case names.
-#[derive(Clone, Default, Serialize, Deserialize)]
+/// The configuration of one member. Settings have lower-case names. `Debug` omits the values, which can be secrets.
+#[derive(Clone, Default, Serialize, Deserialize, derive_more::Debug)]
 #[serde(default)]
+#[debug("configuration of {member}")]
 pub struct Snapshot {
     pub member: String,
     /// The settings that are copied, with the values that the next start would use. All others have their built-in defaults.
@@ -103,13 +104,6 @@ pub struct Snapshot {
     pub files: [PathBuf; 3],
     /// PostgreSQL's `server_version_num`, or 0 from a member that does not send it.
     pub version: u32,
-}
-
-/// Omits the values, which can be secrets.
-impl std::fmt::Debug for Snapshot {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "configuration of {}", self.member)
-    }
 }
 
 impl Snapshot {

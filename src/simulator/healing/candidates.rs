@@ -74,9 +74,12 @@ impl<'w> Electorate<'w> {
         Some(self.world.node(primary))
     }
 
-    /// Q5: returns whether the holder's WAL has a hole, and a voter that may have the missing WAL is away.
+    /// Q5: returns whether the holder's WAL has a hole, and a voter that may have the missing WAL is away or cannot report it (M1).
     pub(crate) fn awaits_copy(&self, node: &Node) -> bool {
-        let is_away = |member: &MemberId| !self.is_present(self.world.node(*member));
+        let is_away = |member: &MemberId| {
+            let copy = self.world.node(*member);
+            !self.is_present(copy) || copy.id != node.id && self.is_unregistered(copy)
+        };
         node.postgres.as_ref().is_some_and(|p| p.damage.is_some())
             && self.state.is_some_and(|state| {
                 state.primary == node.id

@@ -6,7 +6,7 @@ use crate::node::Node;
 use crate::postgres::{BranchId, Postgres};
 use crate::world::World;
 use pgfo_core::Nanos;
-use pgfo_events::{Decision, Event, Lsn, MemberId};
+use pgfo_events::{Decision, Event, Lsn, MemberId, Message, Observation, Unelectable};
 
 /// The time that an election may take once a pause has ended.
 const TAKEOVER: Nanos = Nanos::from_millis(30_000);
@@ -22,6 +22,7 @@ pub enum Excuse {
     NotPromotable,
     PrimaryAway,
     PrimaryImpaired,
+    PrimaryUnidentified,
     RejoinIsManual,
     StandbyImpaired,
     WinnerAway,
@@ -42,6 +43,7 @@ impl Excuse {
             Self::MajorityAway
             | Self::NeverAdopted
             | Self::Paused
+            | Self::PrimaryUnidentified
             | Self::RejoinIsManual
             | Self::WinnerAway
             | Self::LossBeyondLimit => 3,
@@ -65,6 +67,10 @@ impl Excuse {
             Self::PrimaryImpaired => (
                 "primary-impaired",
                 "the last winner has lost data or its event log, and no other member is known to be complete",
+            ),
+            Self::PrimaryUnidentified => (
+                "primary-unidentified",
+                "the last winner stays down, and was unidentified when it was last heard",
             ),
             Self::RejoinIsManual => {
                 ("rejoin-is-manual", "a diverged standby is not configured to rejoin automatically")
@@ -114,6 +120,9 @@ pub(crate) fn excuse_without_primary(world: &World) -> Option<Excuse> {
     if outlasts_its_pause(world, holder) {
         return Some(Excuse::Paused);
     }
+    if was_lost_unidentified(world, holder) {
+        return Some(Excuse::PrimaryUnidentified);
+    }
     let complete = || world.nodes.iter().filter(|node| electorate.complete_at(node).is_some());
     if complete().any(|node| may_be_promoted(node) && !electorate.lags(node)) {
         None
@@ -126,6 +135,26 @@ pub(crate) fn excuse_without_primary(world: &World) -> Option<Excuse> {
     } else {
         Some(Excuse::PrimaryAway)
     }
+}
+
+/// I2: a primary that no guard can stop may be isolated instead of lost.
+pub(crate) fn was_lost_unidentified(world: &World, primary: &Node) -> bool {
+    let last_report = |node: &Node| {
+        node.log.records.iter().rev().find_map(|record| match &record.event {
+            Event::Observed(Observation::MessageReceived {
+                from,
+                message: Message::Heartbeat(heard),
+                ..
+            }) if *from == primary.id => Some(heard.electable),
+            _ => None,
+        })
+    };
+    !primary.powered
+        && world
+            .nodes
+            .iter()
+            .filter(|node| node.powered)
+            .any(|node| last_report(node) == Some(Err(Unelectable::PostgresNotShown)))
 }
 
 /// M3, M8: only its primary ends a pause. After a reboot, a primary whose wall clock was set back does so late.

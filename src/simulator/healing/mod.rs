@@ -10,5 +10,5 @@ mod past;
 
 pub(crate) use candidates::{Electorate, may_be_promoted};
 pub use excuse::Excuse;
-pub(crate) use excuse::{excuse, excuse_of_standby, excuse_without_primary, stranded};
+pub(crate) use excuse::{excuse, excuse_of_standby, excuse_without_primary, stranded, was_lost_unidentified};
 pub(crate) use past::Past;

@@ -5,7 +5,9 @@ use super::stranded;
 use crate::SimNanos;
 use crate::fact::Fact;
 use crate::fault::{Fault, TimedFault};
+use crate::membership::member_request;
 use crate::node::Node;
+use crate::postgres::Process;
 use crate::world::World;
 use pgfo_core::{MemberView, Nanos};
 use pgfo_events::{MemberId, NoAdoption, OperatorRequest};
@@ -57,6 +59,15 @@ impl World {
             return true;
         }
         let remedies = || diagnoses.iter().map(|diagnosis| &diagnosis.remedy);
+        // A member that the status asks for may already be starting.
+        let is_starting =
+            |node: &Node| node.powered && node.postgres.as_ref().is_some_and(|p| p.process != Process::Up);
+        let mut awaited =
+            diagnoses.iter().filter(|it| matches!(it.problem, Problem::NewestTimelineAwaited { .. }));
+        if awaited.any(|awaits| awaits.remedy.bring_back.iter().any(|member| is_starting(self.node(*member))))
+        {
+            return true;
+        }
         // The lost host returns only if the status offers no way without it.
         let needed = remedies().take_while(|it| it.command().is_none()).flat_map(|it| &it.bring_back);
         if let Some(lost) = needed.copied().find(|member| self.scenario.stays_down == Some(*member)) {
@@ -74,7 +85,7 @@ impl World {
                     self.fact(Fact::AdviceRefused(why));
                 }
                 if !matches!(advice.action, Action::Rejoin { .. } | Action::RejoinLocation(_)) {
-                    let repeats = !matches!(advice.action, Action::Resume { .. });
+                    let repeats = !matches!(advice.action, Action::Resume { .. } | Action::SwitchOver(_));
                     *running = repeats.then(|| (advice.clone(), self.now().plus(ADOPT_TIMEOUT)));
                     break;
                 }
@@ -136,6 +147,15 @@ impl World {
                 Ok(Checked::Rejoin(members)) => {
                     (self.scenario.rejoins, self.scenario.rebuild_ms) = (true, Some(0));
                     members.into_iter().for_each(|member| self.plan_rebuild(member));
+                    return Ok(());
+                }
+                Ok(Checked::SwitchOver(to)) => {
+                    self.asked(advice.on, OperatorRequest::SwitchOver { to: Some(to), drain: Nanos(0) });
+                    return Ok(());
+                }
+                Ok(Checked::Remove(member)) => {
+                    let list = member_request(view, member, view.settings.is_witness(member), true);
+                    self.asked(advice.on, OperatorRequest::ChangeMembers(Arc::new(list)));
                     return Ok(());
                 }
                 Ok(Checked::Request(requests)) => {

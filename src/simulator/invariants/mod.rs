@@ -63,6 +63,7 @@ mod r8_only_copy;
 mod s10_recovery;
 mod s11_audit;
 mod s12_bounds;
+mod s13_consistent_view;
 mod s1_one_winner;
 mod s2_one_writer;
 mod s3_terms;
@@ -159,6 +160,7 @@ pub(super) fn registry() -> Vec<Invariant> {
         s9_nothing_automatic::invariant(),
         s10_recovery::invariant(),
         s12_bounds::invariant(),
+        s13_consistent_view::invariant(),
         l1_promise_kept::invariant(),
         l3_grants::invariant(),
         l8_release::invariant(),

@@ -4,7 +4,7 @@
 //! that (Q3).
 
 use super::{Fact, Fault, Hearing, Invariant, World};
-use crate::healing::{Electorate, may_be_promoted};
+use crate::healing::{Electorate, may_be_promoted, was_lost_unidentified};
 use crate::liveness_bound::resumes_within;
 use crate::node::Node;
 use crate::time::SimNanos;
@@ -70,6 +70,9 @@ fn could_commit(world: &World) -> bool {
         return false;
     }
     let Some(electorate) = Electorate::of(world).filter(|it| it.winner.is_some()) else { return false };
+    if electorate.holder().is_some_and(|holder| was_lost_unidentified(world, holder)) {
+        return false;
+    }
     let has_quorum =
         electorate.is_majority(|node| node.daemon.is_some() && !electorate.is_unregistered(node));
     let Some(state) = electorate.state.filter(|_| has_quorum) else { return false };

@@ -12,7 +12,7 @@ pub enum Command {
         to: Option<String>,
         drain_ms: u64,
         dry_run: bool,
-        /// The operator accepts a successor whose data differs (G8). An earlier release rejects this key.
+        /// The operator accepts a successor whose data differs (G8). Release 0.6.0 rejects this key.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         accepts_difference: bool,
     },
@@ -67,16 +67,24 @@ pub struct Adoption {
     pub confirmed: bool,
     pub others_gone: bool,
     pub replace_history: bool,
-    /// The operator accepts the loss of acknowledged commits (Q3). An earlier release rejects this key.
+    /// The operator accepts the loss of acknowledged commits (Q3).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accepts_data_loss: bool,
-    /// The operator accepts that the member's data differs (G8). An earlier release rejects this key.
+    /// The operator accepts that the member's data differs (G8). Release 0.6.0 rejects this key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accepts_difference: bool,
     pub dry_run: bool,
+    /// The term of the newest primary that the daemon knew when the operator gave the command (O6). The daemon fills in a missing one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub given_in: Option<u64>,
 }
 
 impl Adoption {
+    /// Returns whether the adoption relies on a confirmation by the operator, or may lose commits.
+    pub const fn waives_rule(&self) -> bool {
+        self.confirmed || self.accepts_data_loss || self.is_forced()
+    }
+
     /// Returns whether the adoption overrides the members (O1, O2).
     pub const fn is_forced(&self) -> bool {
         self.others_gone || self.replace_history

@@ -1,5 +1,5 @@
 //! The protocol of the control socket. New requests and reply lines may be added, but existing ones keep their names, so that
-//! an old command can talk to a new daemon.
+//! a command of the previous release can talk to the daemon.
 //!
 //! A request is one line of JSON, such as `{"request":"status"}`. The reply is a sequence of lines. `{"item":…}` is one of
 //! several results. `{"chunk":n}` is followed by `n` raw bytes. The last line is either `{"done":…}` or
@@ -7,7 +7,7 @@
 
 use crate::control::command::{Adoption, Command};
 use pgfo_events::loss::{Divergence, Interval, Limit};
-use pgfo_events::{ClientAccess, ListedMember, RequestId, rejoin};
+use pgfo_events::{ClientAccess, RequestId, rejoin};
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -28,33 +28,12 @@ pub(crate) const CHUNK_BYTES_MAX: usize = 64 * 1024;
 pub enum Request {
     /// Returns this member's view of itself and of the cluster.
     Status,
-    /// Makes the named member the primary of the first, or next, term (E10).
-    Adopt {
-        name: String,
-        /// The operator confirms that no process of the paused primary remains (M3).
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        #[serde(rename = "vouched")]
-        confirmed: bool,
-    },
-    /// A forced adoption (O1, O2), or the dry run of any adoption.
+    /// Only release 0.6.0 sends this, for a dry run. The reply is the receipt of [`Command::Adopt`].
     Adoption(Adoption),
-    /// Starts a switchover (G1). With `dry_run`, only runs the checks.
-    Switchover { to: Option<String>, drain_ms: u64, dry_run: bool },
-    /// Pauses the cluster for planned maintenance (M5).
-    Pause { lasts_ms: u64, by: String, reason: String },
-    /// Ends a pause.
-    Resume {
-        /// The operator confirms that no process of the paused primary remains (M3).
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        #[serde(rename = "vouched")]
-        confirmed: bool,
-    },
-    /// Restarts a member's PostgreSQL. With `dry_run`, only returns its current run.
+    /// Only release 0.6.0 sends this, for a dry run. The reply is the receipt of [`Command::Restart`].
     Restart { name: String, dry_run: bool },
     /// Asks a member to check whether its PostgreSQL would start with its current configuration (M8).
     CheckStart { name: String },
-    /// Asks another member to rejoin. Each item of the reply is one report of that rejoin.
-    Rejoin { name: String, dry_run: bool, rebuild: bool, timeout_ms: u64 },
     /// A report from a rejoin of the local data.
     RejoinReport { report: Box<rejoin::RejoinReport> },
     /// Records the local WAL that the primary lacks. With a limit, the reply says whether it may be discarded (R4).
@@ -68,18 +47,8 @@ pub enum Request {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         committed_after_start: bool,
     },
-    /// Acknowledges the lost commits that the status shows, and lists them (R5).
-    AcknowledgeLosses { dry_run: bool },
     /// Returns the member list (M6).
     Members,
-    /// Asks the members to commit this new or changed member entry.
-    ChangeMember {
-        member: Box<ListedMember>,
-        /// The edition of the member list that the change is based on.
-        edition: u32,
-    },
-    /// Withdraws the pending membership change (M9).
-    WithdrawChange,
     /// Asks whether the local PostgreSQL may start unsealed (L9). Sent by `pgfo guard`.
     MayStart,
     /// Returns a consistent copy of the event log as chunks.
@@ -88,8 +57,6 @@ pub enum Request {
         /// The last record to export. `None` means the current end of the log.
         to: Option<Seq>,
     },
-    /// Version of the daemon's software.
-    Version,
     /// Submits a command. The reply has the request's ID. The outcome is unknown if there is none after `timeout_ms`.
     Submit { command: Command, timeout_ms: u64 },
     /// Awaits the outcome of a submitted command. Each item of the reply reports its progress, or is `null`.
@@ -108,7 +75,7 @@ pub enum Request {
     SubscriberReport {
         subscriber: Subscriber,
         problems: Vec<SubscriberProblem>,
-        /// Only `pgfo vip` sends this field, and only to a daemon that has asked for it.
+        /// Only `pgfo vip` sends this field.
         #[serde(default, skip_serializing_if = "ClientAccess::is_unknown")]
         access: ClientAccess,
     },
@@ -129,37 +96,6 @@ pub enum Subscriber {
 pub struct SubscriberProblem {
     pub what: String,
     pub remedy: String,
-}
-
-impl Request {
-    /// Returns the command of a request that precedes [`Self::Submit`]. The reply to such a request has no ID.
-    pub fn older_command(&self) -> Option<Command> {
-        Some(match self.clone() {
-            Self::Adopt { name, confirmed } => Command::Adopt(Adoption {
-                name,
-                confirmed,
-                others_gone: false,
-                replace_history: false,
-                accepts_data_loss: false,
-                accepts_difference: false,
-                dry_run: false,
-            }),
-            Self::Adoption(asked) => Command::Adopt(asked),
-            Self::Switchover { to, drain_ms, dry_run } => {
-                Command::Switchover { to, drain_ms, dry_run, accepts_difference: false }
-            }
-            Self::Pause { lasts_ms, by, reason } => Command::Pause { lasts_ms, by, reason },
-            Self::Resume { confirmed } => Command::Resume { confirmed },
-            Self::Restart { name, dry_run } => Command::Restart { name, dry_run },
-            Self::Rejoin { name, dry_run, rebuild, timeout_ms } => {
-                Command::Rejoin { name, dry_run, rebuild, timeout_ms }
-            }
-            Self::AcknowledgeLosses { dry_run } => Command::AcknowledgeLosses { dry_run },
-            Self::ChangeMember { member, edition } => Command::ChangeMember { member, edition },
-            Self::WithdrawChange => Command::WithdrawChange,
-            _ => return None,
-        })
-    }
 }
 
 /// A request failed. The code is stable, so scripts can rely on it.
@@ -197,26 +133,9 @@ mod tests {
     fn requests_keep_their_form() {
         let forms = [
             (Request::Status, r#"{"request":"status"}"#),
-            (Request::Adopt { name: "a".to_owned(), confirmed: false }, r#"{"request":"adopt","name":"a"}"#),
-            (
-                Request::Adopt { name: "a".to_owned(), confirmed: true },
-                r#"{"request":"adopt","name":"a","vouched":true}"#,
-            ),
-            (
-                Request::Switchover { to: None, drain_ms: 5, dry_run: true },
-                r#"{"request":"switchover","to":null,"drain_ms":5,"dry_run":true}"#,
-            ),
-            (
-                Request::Pause { lasts_ms: 5, by: "a".to_owned(), reason: String::new() },
-                r#"{"request":"pause","lasts_ms":5,"by":"a","reason":""}"#,
-            ),
             (
                 Request::Restart { name: "a".to_owned(), dry_run: true },
                 r#"{"request":"restart","name":"a","dry_run":true}"#,
-            ),
-            (
-                Request::Rejoin { name: "a".to_owned(), dry_run: true, rebuild: false, timeout_ms: 5 },
-                r#"{"request":"rejoin","name":"a","dry_run":true,"rebuild":false,"timeout_ms":5}"#,
             ),
             (
                 Request::RejoinReport {
@@ -228,7 +147,6 @@ mod tests {
                 r#"{"request":"rejoin-report","report":{"run":7,"news":{"step":"tell-loss"}}}"#,
             ),
             (Request::Members, r#"{"request":"members"}"#),
-            (Request::Resume { confirmed: false }, r#"{"request":"resume"}"#),
             (Request::MayStart, r#"{"request":"may-start"}"#),
             (Request::Export { from: Seq(1), to: None }, r#"{"request":"export","from":1,"to":null}"#),
             (
@@ -236,13 +154,12 @@ mod tests {
                 r#"{"request":"submit","command":{"resume":{"confirmed":false}},"timeout_ms":5}"#,
             ),
             (Request::Outcome { id: RequestId(7) }, r#"{"request":"outcome","id":7}"#),
-            (Request::Version, r#"{"request":"version"}"#),
         ];
         for (request, form) in forms {
             assert_eq!(serde_json::to_string(&request).unwrap(), form);
             assert_eq!(serde_json::from_str::<Request>(form).unwrap(), request);
         }
-        assert!(serde_json::from_str::<Request>(r#"{"request":"adopt","name":"a","x":1}"#).is_err());
+        assert!(serde_json::from_str::<Request>(r#"{"request":"check-start","name":"a","x":1}"#).is_err());
         assert!(serde_json::from_str::<Request>(r#"{"request":"shutdown"}"#).is_err());
     }
 }

@@ -45,8 +45,7 @@ impl Default for ControlTiming {
 #[derive(Debug)]
 pub struct Incoming {
     pub request: Request,
-    /// The client's user ID, for the log. The socket's mode admits only the daemon's user and root.
-    pub uid: u32,
+
     pub reply: Replier,
 }
 
@@ -152,7 +151,6 @@ async fn refuse_busy(stream: UnixStream, timing: ControlTiming) {
 ///
 /// [`ClientGone`]: crate::control::ClientGone
 async fn serve(stream: UnixStream, requests: mpsc::Sender<Incoming>, timing: ControlTiming) {
-    let Ok(credentials) = stream.peer_cred() else { return };
     let (reader, mut writer) = stream.into_split();
     let mut reader = BufReader::new(reader);
     loop {
@@ -169,7 +167,7 @@ async fn serve(stream: UnixStream, requests: mpsc::Sender<Incoming>, timing: Con
             }
         };
         let (reply, parts) = channel();
-        if requests.send(Incoming { request, uid: credentials.uid(), reply }).await.is_err() {
+        if requests.send(Incoming { request, reply }).await.is_err() {
             return;
         }
         if write_reply(&mut writer, parts, timing).await.is_err() {

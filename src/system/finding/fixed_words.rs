@@ -1,8 +1,7 @@
 //! The words that are part of the protocol, and the only code that reads a message of another pgfo process.
 //!
-//! A reported finding has no field for the facts below. Earlier releases also send the cause of a failed trial start and one hint
-//! of the status only as text. The producers take the words from here. The words must never change, and no new ones are added: a
-//! new check gets a name of its own.
+//! A reported finding has no field for the facts below. The producers take the words from here. The words must never change, and no
+//! new ones are added: a new check gets a name of its own.
 
 use super::checks::Check;
 use pgfo_events::ReadinessFinding;
@@ -15,11 +14,6 @@ pub const COMMITS_WAIT: &str = "every commit waits";
 pub const VIP_UNANSWERED: &str = "no host answers for the virtual address";
 /// What follows the hook's key in the finding about a failed run.
 pub const HOOK_FAILED: &str = "failed";
-/// What a failed trial start says if only a standby's limits are too low.
-pub const BELOW_PRIMARY: &str = "a standby needs at least the primary's value";
-/// The hint of an earlier release while voters wait out the lease after a change of the member list.
-const SETTLING: &str =
-    "the member list has just changed: the restarted daemons can vote again within one lease duration";
 
 /// Returns the special case of `check` that a finding with the text `what` describes, or else `check`.
 pub(super) fn special_case(check: Check, what: &str) -> Check {
@@ -62,16 +56,6 @@ pub fn misses_postgres_of(name: &str, reported: &ReadinessFinding) -> bool {
     let begins =
         |check: Check, words: String| reported.check == check.name() && reported.what.starts_with(&words);
     begins(Check::Unreached, cannot_query(name, "")) || begins(Check::WrongInstance, leads_to(name, ""))
-}
-
-/// Returns whether an earlier release says that a trial start failed only because a standby's limits are below its primary's.
-pub fn says_below_primary(refusal: &str) -> bool {
-    refusal.contains(BELOW_PRIMARY)
-}
-
-/// Returns whether the hints of an earlier release say that some voters still wait out the lease.
-pub fn says_settling(hints: &[String]) -> bool {
-    hints.iter().any(|hint| hint == SETTLING)
 }
 
 #[cfg(test)]

@@ -13,7 +13,8 @@ pub use registry::Findings;
 use pgfo_events::ReadinessFinding;
 
 /// One problem that a check has found.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{what}; {remedy}")]
 pub struct Finding {
     pub check: Check,
     pub severity: Severity,
@@ -36,12 +37,6 @@ impl Finding {
 
     pub fn is_hint(&self) -> bool {
         self.severity == Severity::Hint
-    }
-}
-
-impl std::fmt::Display for Finding {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}; {}", self.what, self.remedy)
     }
 }
 

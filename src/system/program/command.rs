@@ -3,6 +3,7 @@
 
 use super::REAP;
 use super::stall::Stall;
+use crate::raw_text::os_string;
 use pgfo_replay::Nanos;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::os::unix::process::ExitStatusExt;
@@ -19,27 +20,19 @@ const DRAIN: Duration = Duration::from_millis(50);
 /// The same for output that the caller needs. The WAL streamer of a killed `pg_basebackup` keeps the pipe open.
 const DRAIN_WATCHED: Duration = Duration::from_secs(60);
 
-/// How a command ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// How a command ended. It is displayed as the predicate of a sentence whose subject is the command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum CommandEnd {
+    #[display("exited with exit code {_0}")]
     Exited(i32),
+    #[display("was killed by signal {_0}")]
     Signalled(i32),
     /// The command was killed at the deadline, or because it made no progress. Its effects are unknown.
+    #[display("timed out")]
     TimedOut,
     /// The command could not be started, so it had no effect. Holds the operating system's error number.
+    #[display("could not be started (system error {_0})")]
     NotStarted(i32),
-}
-
-/// Formats the predicate of a sentence whose subject is the command.
-impl std::fmt::Display for CommandEnd {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Exited(code) => write!(f, "exited with exit code {code}"),
-            Self::Signalled(signal) => write!(f, "was killed by signal {signal}"),
-            Self::TimedOut => f.write_str("timed out"),
-            Self::NotStarted(code) => write!(f, "could not be started (system error {code})"),
-        }
-    }
 }
 
 /// The result of running a command.
@@ -106,7 +99,8 @@ async fn run<F: Future<Output = ()>>(
 ) -> CommandReport {
     let started = Instant::now();
     let mut command = Command::new("/bin/sh");
-    command.arg("-c").arg(crate::raw_text::os_string(line)).envs(env.iter().copied()).current_dir("/");
+    command.arg("-c").arg(os_string(line)).current_dir("/");
+    command.envs(env.iter().map(|(name, value)| (os_string(name), os_string(value))));
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command.process_group(0).kill_on_drop(true);
     let (end, tail) = match command.spawn() {
@@ -308,7 +302,7 @@ mod tests {
     }
 
     fn await_end_of(pid: i32) {
-        let ended = || crate::os::ProcessStat::read(pid).unwrap().is_none_or(|stat| stat.is_dead());
+        let ended = || crate::proc::live_stat(pid).unwrap().is_none();
         let end = std::time::Instant::now() + Duration::from_secs(10);
         while !ended() {
             assert!(std::time::Instant::now() < end, "process {pid} outlived its group's kill");

@@ -147,7 +147,7 @@ fn watch(child: &mut Child, streams: &mut [Stream; 2], limit: Limit<'_>) -> io::
 fn kill(child: &mut Child) {
     // The PID of a child that has been reaped may belong to another process.
     if matches!(child.try_wait(), Ok(None)) {
-        let family = stall::family(child.id().cast_signed(), &stall::processes().unwrap_or_default());
+        let family = stall::family(child.id().cast_signed(), &crate::proc::processes().unwrap_or_default());
         for pid in family.into_iter().filter_map(Pid::from_raw) {
             let _gone = kill_process(pid, Signal::KILL);
         }
@@ -186,7 +186,6 @@ impl Stream {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::os::ProcessStat;
 
     fn shell(line: &str) -> Command {
         let mut shell = Command::new("/bin/sh");
@@ -195,7 +194,7 @@ mod tests {
     }
 
     fn is_running(pid: &str) -> bool {
-        ProcessStat::read(pid.trim()).unwrap().is_some_and(|stat| !stat.is_dead())
+        crate::proc::live_stat(pid.trim()).unwrap().is_some()
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Detects that a program has stopped making progress. No deadline suits a program whose run time depends on the size of the
 //! database.
 
-use crate::os::ProcessStat;
+use crate::proc::{self, Stat, processes};
 use crate::wait::Wait;
 use std::io;
 use std::time::Duration;
@@ -34,46 +34,31 @@ impl Stall<'_> {
 
 /// Returns a measure of what the processes of a group have read, written and computed.
 pub fn group_work(group: i32) -> io::Result<u64> {
-    Ok(processes()?.iter().filter(|(_, stat)| stat.group == group).filter_map(|(pid, _)| done_by(*pid)).sum())
+    Ok(processes()?.iter().filter(|stat| stat.pgrp == group).filter_map(|stat| done_by(stat.pid)).sum())
 }
 
 /// Returns that measure for a program, its descendants and every local server. The server that works for a client or for
 /// `systemctl` is not their descendant.
 pub(super) fn database_work(program: i32) -> io::Result<u64> {
     let all = processes()?;
-    let servers = all.iter().filter(|(_, stat)| ["postgres", "postmaster"].contains(&stat.name.as_str()));
-    Ok(servers.map(|(pid, _)| *pid).chain(family(program, &all)).filter_map(done_by).sum())
+    let servers = all.iter().filter(|stat| ["postgres", "postmaster"].contains(&stat.comm.as_str()));
+    Ok(servers.map(|stat| stat.pid).chain(family(program, &all)).filter_map(done_by).sum())
 }
 
 /// Returns the bytes read and written plus the clock ticks in user and kernel mode (proc(5)), or `None` if the process has
 /// exited.
 pub fn done_by(pid: i32) -> Option<u64> {
-    let io = std::fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
-    let bytes = io.lines().filter(|l| l.starts_with("rchar:") || l.starts_with("wchar:"));
-    let bytes = bytes.filter_map(|l| l.split_once(' ')?.1.parse::<u64>().ok()).sum::<u64>();
-    Some(bytes + ProcessStat::read(pid).ok()??.cpu_ticks)
+    // The counters of another user's process cannot be read, so only its ticks count.
+    let bytes = proc::io_counters(pid).ok().flatten().map_or(0, |io| io.rchar + io.wchar);
+    Some(bytes + proc::cpu_ticks(&proc::stat(pid).ok()??))
 }
 
 /// Returns a process and then its descendants.
-pub(super) fn family(root: i32, all: &[(i32, ProcessStat)]) -> Vec<i32> {
+pub(super) fn family(root: i32, all: &[Stat]) -> Vec<i32> {
     let mut family = vec![root];
-    while let Some((pid, _)) =
-        all.iter().find(|(pid, stat)| family.contains(&stat.parent) && !family.contains(pid))
+    while let Some(child) = all.iter().find(|stat| family.contains(&stat.ppid) && !family.contains(&stat.pid))
     {
-        family.push(*pid);
+        family.push(child.pid);
     }
     family
-}
-
-pub(super) fn processes() -> io::Result<Vec<(i32, ProcessStat)>> {
-    let mut all = Vec::new();
-    for entry in std::fs::read_dir("/proc")? {
-        let Ok(pid) = entry?.file_name().to_string_lossy().parse::<i32>() else { continue };
-        match ProcessStat::read(pid) {
-            // With `hidepid`, the processes of other users cannot be read.
-            Err(why) if why.kind() == io::ErrorKind::PermissionDenied => {}
-            read => all.extend(read?.map(|stat| (pid, stat))),
-        }
-    }
-    Ok(all)
 }

@@ -138,9 +138,12 @@ pub(crate) const LONG_ENOUGH: Duration = Duration::from_secs(9);
 /// Returns whether the postmaster with this process ID still runs the PostgreSQL of `node`. It returns false for a fenced
 /// postmaster, even if a new one has started.
 pub(crate) fn is_run_by(node: &Node, postmaster: u32) -> bool {
-    let file = node.data_directory().unwrap().join("postmaster.pid");
-    let named = std::fs::read_to_string(file).ok().and_then(|text| text.lines().next()?.trim().parse().ok());
-    node.is_postgres_running() && named == Some(postmaster)
+    node.is_postgres_running() && named_postmaster(node) == Some(postmaster)
+}
+
+fn named_postmaster(node: &Node) -> Option<u32> {
+    let file = node.reach(&node.data_directory().unwrap().join("postmaster.pid")).unwrap();
+    std::fs::read_to_string(file).ok()?.lines().next()?.trim().parse().ok()
 }
 
 /// Waits until this postmaster no longer runs the PostgreSQL of `node`. The daemon may start a new one immediately.
@@ -359,8 +362,7 @@ pub(crate) fn checkpoint(primary: &Node, standby: &Node) {
 /// Returns the process ID of the postmaster.
 pub(crate) fn postmaster_pid(node: &Node) -> u32 {
     assert!(node.is_postgres_running(), "{} has no postmaster", node.name());
-    let file = node.data_directory().unwrap().join("postmaster.pid");
-    std::fs::read_to_string(file).unwrap().lines().next().unwrap().trim().parse().unwrap()
+    named_postmaster(node).expect("postmaster.pid names a process")
 }
 
 /// Checks that every running standby has the primary's contents. Each test that rewinds, rebuilds or upgrades a member does so.

@@ -146,10 +146,14 @@ impl Bed {
         );
     }
 
+    /// `pg_ctl` returns once `postmaster.pid` is gone, which is before the postmaster exits.
     pub fn stop_postgres(&self) {
+        let postmaster = pgfo_postgres::Postmaster::open(&self.data_dir()).unwrap();
         done(
             self.server_command("pg_ctl").args(["stop", "-w", "-m", "fast", "-s", "-D"]).arg(self.data_dir()),
         );
+        let mut exit = [rustix::event::PollFd::new(&postmaster, rustix::event::PollFlags::IN)];
+        rustix::io::retry_on_intr(|| rustix::event::poll(&mut exit, None)).unwrap();
     }
 
     pub fn sql(&self, text: &str) -> String {

@@ -209,6 +209,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
         body.extend_from_slice(&PROTOCOL_VERSION.to_be_bytes());
         body.extend_from_slice(&frame::encode_body(hello, HANDSHAKE_FRAME_BYTES_MAX).unwrap());
         self.write(&body).await;
+        self.write(&frame::encode_body(&hello.extensions, HANDSHAKE_FRAME_BYTES_MAX).unwrap()).await;
+        let _their_extensions = self.read().await?;
         self.write(&[0]).await;
         Ok(self.read().await?[0])
     }

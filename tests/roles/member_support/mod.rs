@@ -10,8 +10,9 @@ use pgfo_core::{BootNanos, CORE_REVISION, MemberView, Nanos, Role, roles};
 use pgfo_events::{
     Actor, Announcement, Answer, BootId, CandidacyKind, Deadline, Decision, Event, FenceOutcome, FlushedMark,
     FreezeOutcome, Heartbeat, Incarnation, LeaseAsk, Lineage, LogFound, Lsn, MemberId, Message, Observation,
-    PauseId, Position, PostgresState, PreVoteResponse, ProbeFailure, ProbeKind, ProbeReport, ProcessIdentity,
-    ProcessStart, Refusal, Roster, Settings, SystemId, Term, Timeline, Unelectable, Verdict, VoteAsk,
+    OperatorRequest, PauseId, Position, PostgresState, PreVoteResponse, ProbeFailure, ProbeKind, ProbeReport,
+    ProcessIdentity, ProcessStart, Refusal, RequestEnvelope, RequestId, Roster, Settings, SystemId, Term,
+    Timeline, Unelectable, Verdict, VoteAsk,
 };
 use pgfo_replay::{Batch, Ensemble, Seq, WallNanos};
 use std::sync::Arc;
@@ -545,9 +546,40 @@ pub fn pause_request(seconds: u64) -> Arc<pgfo_events::PauseRequest> {
 }
 
 /// Returns the request that a member forwards.
-pub fn forwarded(decisions: &[Decision]) -> Option<&pgfo_events::RequestEnvelope> {
+pub fn forwarded(decisions: &[Decision]) -> Option<&RequestEnvelope> {
     decisions.iter().find_map(|decision| match decision {
         Decision::RequestForwarded(request) => Some(&**request),
         _ => None,
     })
+}
+
+impl Member {
+    /// Returns a request for this member that `origin` has forwarded, as if it knew the same primary and no pause.
+    pub fn request_of(&self, origin: MemberId, command: OperatorRequest) -> RequestEnvelope {
+        let (id, term) = (RequestId::NONE, self.view.announced_term());
+        RequestEnvelope { id, origin, target: self.me, term, pause: None, resumed: None, command }
+    }
+
+    pub fn receives(&mut self, request: RequestEnvelope) -> Vec<Decision> {
+        self.hear(request.origin, Message::Request(Arc::new(request)))
+    }
+
+    pub fn is_asked(&mut self, origin: MemberId, command: OperatorRequest) -> Vec<Decision> {
+        self.receives(self.request_of(origin, command))
+    }
+
+    pub fn is_asked_to_resume(&mut self, origin: MemberId, pause: PauseId) -> Vec<Decision> {
+        let request = self.request_of(origin, OperatorRequest::Resume { confirmed: false });
+        self.receives(RequestEnvelope { pause: Some(pause), ..request })
+    }
+
+    pub fn is_asked_to_pause(
+        &mut self,
+        origin: MemberId,
+        seconds: u64,
+        resumed: Option<PauseId>,
+    ) -> Vec<Decision> {
+        let request = self.request_of(origin, OperatorRequest::Pause(pause_request(seconds)));
+        self.receives(RequestEnvelope { resumed, ..request })
+    }
 }

@@ -52,12 +52,6 @@ spec:
   serviceName: {{ .Release.Name | quote }}
   # No pod becomes ready without the others, so they have to start together.
   podManagementPolicy: Parallel
-  {{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
-  {{- if and (dig "spec" "updateStrategy" "rollingUpdate" nil $installed) (not (hasPrefix "v3" .Capabilities.HelmVersion.Version)) }}
-  {{- $patch := `{"spec":{"updateStrategy":{"type":"OnDelete","rollingUpdate":null}}}` }}
-  {{- $why := "Helm's server-side apply cannot remove the rolling update of the earlier chart. This command does so, and restarts no pod" }}
-  {{- fail (printf "%s: kubectl patch statefulset %s --namespace %s --patch '%s'" $why .Release.Name .Release.Namespace $patch) }}
-  {{- end }}
   # A rolling update would delete a working pod while another member is down, so the updater replaces the pods.
   updateStrategy: {type: OnDelete, rollingUpdate: null}
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}

@@ -30,7 +30,6 @@ spec:
             - sh
             - -c
             - |
-              pgfo supervise --help | grep -q -e --update-pods || { echo "This chart needs an image of pgfo 0.4.0 or later."; exit 1; }
               case "$PGFO_MEMBERS," in "${CURRENT_MEMBERS:-$PGFO_MEMBERS},"*) ;; *) exec pgfo supervise --prune ;; esac
           env:
             {{- include "pgfo.identity" . | nindent 12 }}

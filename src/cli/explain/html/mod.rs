@@ -1,11 +1,10 @@
-//! The HTML output of `pgfo explain`: one file without scripts or references to other files.
+//! The HTML output of `pgfo explain`: one file without scripts or references to other files. `maud` escapes all text.
 
-mod markup;
 mod timeline;
 
 use super::text::{Origin, loss, reservations, since};
 use anyhow::Context as _;
-use markup::{Markup, prose, tag};
+use maud::{Html, html};
 use pgfo_log::analysis::incidents::{Gathered, Incident, Kind, Line, Page, Why, both_wrote, no_incident};
 use pgfo_log::analysis::{Verdict, span};
 use pgfo_story::{grouped, listed};
@@ -32,41 +31,56 @@ pub(crate) fn document(
     origin: Origin<'_>,
 ) -> io::Result<String> {
     let (notes, doubts) =
-        (origin.notes(), if origin.needs_reservations(logs) { doubts(logs)? } else { Markup::default() });
-    let both = both_wrote(logs).into_iter().map(|both| {
-        tag("div").class("alert").with(tag("strong").with("Two primaries: ").and(prose(&both.words)))
-    });
-    let warnings = both.collect::<Markup>().and(doubts);
-    let reports = pages.iter().map(|page| {
-        let incident =
-            incidents.iter().find(|it| (it.began, Some(it.about.1.0)) == (page.began_ns, page.term));
-        report(logs, incident, page, notes)
-    });
-    let (name, body) = match pages {
-        [] => (
-            "No incident".to_owned(),
-            tag("h1").with("No incident").and(tag("p").with(prose(&no_incident(logs)))),
-        ),
-        [page] => (format!("{}, cluster {}, {}", title(page), page.cluster, page.began), reports.collect()),
-        [page, ..] => (format!("Incidents of cluster {}", page.cluster), reports.collect()),
+        (origin.notes(), if origin.needs_reservations(logs) { doubts(logs)? } else { Html::default() });
+    let name = match pages {
+        [] => "No incident".to_owned(),
+        [page] => format!("{}, cluster {}, {}", title(page), page.cluster, page.began),
+        [page, ..] => format!("Incidents of cluster {}", page.cluster),
     };
-    let head = tag("head").with(Markup::literal(HEAD).and(tag("title").with(name)));
-    let body = tag("body").with(tag("main").with(warnings.and(body)).and(footer(logs)));
-    Ok(format!("{DOCTYPE}\n{}\n", tag("html").set("lang", "en").with(head.and(body))))
+    let incident_of = |page: &Page| {
+        incidents
+            .iter()
+            .find(|incident| (incident.began, Some(incident.about.1.0)) == (page.began_ns, page.term))
+    };
+    let body = visible(html! {
+        main {
+            @for both in both_wrote(logs) { div.alert { strong { "Two primaries: " } (prose(&both.words)) } }
+            (doubts)
+            @if pages.is_empty() { h1 { "No incident" } p { (prose(&no_incident(logs))) } }
+            @for page in pages { (report(logs, incident_of(page), page, notes)) }
+        }
+        footer { (footer(logs)) }
+    });
+    let title = visible(html! { title { (name) } });
+    Ok(format!("{DOCTYPE}\n<html lang=\"en\"><head>{HEAD}{title}</head><body>{body}</body></html>\n"))
+}
+
+/// Replaces the characters that `maud` leaves alone: controls, and those that would reverse the direction of the following text.
+fn visible(html: Html) -> String {
+    let reverses = |c| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    html.into_string().replace(reverses, "\u{fffd}").replace(char::is_control, " ").replace('\'', "&#39;")
+}
+
+/// Returns a sentence, with the parts in backticks as code.
+fn prose(text: &str) -> Html {
+    if !text.matches('`').count().is_multiple_of(2) {
+        return html! { (text) };
+    }
+    html! { @for (at, part) in text.split('`').enumerate() { @if at % 2 == 1 { code { (part) } } @else { (part) } } }
 }
 
 /// Returns a sentence for each log that failed the audit. The details are folded away, because they can fill pages.
-fn doubts(logs: &[Gathered]) -> io::Result<Markup> {
+fn doubts(logs: &[Gathered]) -> io::Result<Html> {
     let mut details = anstream::StripStream::new(Vec::new());
     reservations(logs, &mut details)?;
     let details = String::from_utf8_lossy(&details.into_inner()).into_owned();
     if details.is_empty() {
-        return Ok(Markup::default());
+        return Ok(Html::default());
     }
     let audits = logs.iter().flat_map(Gathered::files).map(|file| &file.audit);
     let sentences = audits.filter_map(|audit| {
         let why = match audit.verdict() {
-            Verdict::Identical => return None,
+            Verdict::Identical | Verdict::NotDerived => return None,
             Verdict::Unreadable => "is damaged, and this report uses only the part that could be read",
             Verdict::DivergedFromOtherRevision => {
                 "was recorded by another release, which decided differently than this one would"
@@ -75,11 +89,14 @@ fn doubts(logs: &[Gathered]) -> io::Result<Markup> {
                 "contains decisions that the replay does not reproduce, so do not rely on it"
             }
         };
-        Some(tag("p").with(format!("The event log of {} {why}.", audit.member().unwrap_or("one member"))))
+        Some(format!("The event log of {} {why}.", audit.member().unwrap_or("one member")))
     });
-    let details: Markup = details.lines().map(|line| tag("p").with(line)).collect();
-    let details = tag("details").with(tag("summary").with("Problems that the replay found").and(details));
-    Ok(tag("div").class("alert").with(sentences.collect::<Markup>().and(details)))
+    Ok(html! {
+        div.alert {
+            @for sentence in sentences { p { (sentence) } }
+            details { summary { "Problems that the replay found" } @for line in details.lines() { p { (line) } } }
+        }
+    })
 }
 
 /// Writes the document. An existing file is replaced only if it is HTML, because a log is easily given as the option's value.
@@ -114,22 +131,17 @@ fn title(page: &Page) -> String {
     }
 }
 
-fn report(logs: &[Gathered], incident: Option<&Incident>, page: &Page, notes: &[String]) -> Markup {
+fn report(logs: &[Gathered], incident: Option<&Incident>, page: &Page, notes: &[String]) -> Html {
     let began = page.began.replace('T', " ").replace('Z', " UTC");
-    let header = tag("p")
-        .class("eyebrow")
-        .with(format!("Incident report · cluster {} · {began}", page.cluster))
-        .and(tag("h1").with(title(page)))
-        .and(tag("p").class("lead").with(prose(&page.headline)));
     let missing = (!page.missing_logs.is_empty()).then(|| {
         let names = listed(&page.missing_logs);
         format!("This report has no event log of {names}. It shows only what the other members observed of {names}.")
     });
     let remarks = page.shadow.iter().chain(page.pause.as_ref().map(|pause| &pause.words));
     let remarks = remarks.chain(page.wait_words()).chain(&missing).chain(notes).chain(&page.clocks);
-    let remarks: Markup = remarks.map(|remark| tag("p").with(prose(remark))).collect();
+    let remarks: Vec<&String> = remarks.collect();
     let afterwards =
-        lines(&page.afterwards).and(page.old_primary.as_ref().map(|old| tag("p").with(prose(old))));
+        html! { (lines(&page.afterwards)) @if let Some(old) = &page.old_primary { p { (prose(old)) } } };
     let sections = [
         ("Details", sentences(&page.details)),
         ("Why no member took over", sentences(&page.why_not)),
@@ -144,25 +156,25 @@ fn report(logs: &[Gathered], incident: Option<&Incident>, page: &Page, notes: &[
         ("Duration of each phase", phases(page)),
         ("Afterwards", afterwards),
     ];
-    let sections = sections.into_iter().filter(|(_, content)| !content.is_empty());
-    tag("article").with(
-        tag("header")
-            .with(header)
-            .and(facts(page))
-            .and((!remarks.is_empty()).then(|| tag("div").class("remarks").with(remarks)))
-            .and(
-                sections
-                    .map(|(name, content)| tag("section").with(tag("h2").with(name).and(content)))
-                    .collect::<Markup>(),
-            ),
-    )
+    let is_empty = |content: &Html| content.clone().into_string().is_empty();
+    html! {
+        article {
+            header {
+                p.eyebrow { "Incident report · cluster " (page.cluster) " · " (began) }
+                h1 { (title(page)) }
+                p.lead { (prose(&page.headline)) }
+            }
+            (facts(page))
+            @if !remarks.is_empty() { div.remarks { @for remark in remarks { p { (prose(remark)) } } } }
+            @for (name, content) in sections { @if !is_empty(&content) { section { h2 { (name) } (content) } } }
+        }
+    }
 }
 
 /// Returns the answers that a reader of the ticket wants first.
-fn facts(page: &Page) -> Markup {
+fn facts(page: &Page) -> Html {
     let fact = |name: &str, value: &str, detail: &str| {
-        let value = tag("strong").with(value).and(tag("span").with(prose(detail)));
-        tag("div").with(tag("dt").with(name).and(tag("dd").with(value)))
+        html! { div { dt { (name) } dd { strong { (value) } span { (prose(detail)) } } } }
     };
     let cause = page.cause.as_ref().map(|cause| fact("Cause", cause_label(cause.kind), &cause.words));
     let outage = page.write_outage.as_ref().map(|outage| {
@@ -185,11 +197,9 @@ fn facts(page: &Page) -> Markup {
             &format!("recorded from {} in term {term}", listed(&page.voters)),
         ),
     });
-    let all = Markup::from(cause)
-        .and(outage)
-        .and(votes)
-        .and(loss(page).map(|(value, detail)| fact("Data loss", &value, detail)));
-    if all.is_empty() { all } else { tag("dl").class("facts").with(all) }
+    let loss = loss(page).map(|(value, detail)| fact("Data loss", &value, detail));
+    let all: Vec<Html> = [cause, outage, votes, loss].into_iter().flatten().collect();
+    html! { @if !all.is_empty() { dl.facts { @for fact in all { (fact) } } } }
 }
 
 const fn cause_label(why: Why) -> &'static str {
@@ -211,23 +221,23 @@ const fn cause_label(why: Why) -> &'static str {
     }
 }
 
-fn sentences(said: &[String]) -> Markup {
-    let items: Markup = said.iter().map(|text| tag("li").with(prose(text))).collect();
-    if items.is_empty() { items } else { tag("ul").with(items) }
+fn sentences(said: &[String]) -> Html {
+    html! { @if !said.is_empty() { ul { @for text in said { li { (prose(text)) } } } } }
 }
 
 /// Returns a table, or nothing if it has no rows. The last column holds a sentence.
-fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> Markup {
-    let cells = |row: [String; N]| row.iter().map(|cell| tag("td").with(prose(cell))).collect::<Markup>();
-    let rows: Markup = rows.map(|row| tag("tr").with(cells(row))).collect();
-    if rows.is_empty() {
-        return rows;
+fn table<const N: usize>(header: [&str; N], rows: impl ExactSizeIterator<Item = [String; N]>) -> Html {
+    html! {
+        @if rows.len() > 0 {
+            table {
+                thead { tr { @for name in header { th scope="col" { (name) } } } }
+                tbody { @for row in rows { tr { @for cell in row { td { (prose(&cell)) } } } } }
+            }
+        }
     }
-    let header: Markup = header.into_iter().map(|name| tag("th").set("scope", "col").with(name)).collect();
-    tag("table").with(tag("thead").with(tag("tr").with(header)).and(tag("tbody").with(rows)))
 }
 
-fn lines(lines: &[Line]) -> Markup {
+fn lines(lines: &[Line]) -> Html {
     let rows = lines.iter().map(|line| {
         let again =
             if line.again == 0 { String::new() } else { format!(" (recorded {} times)", line.again + 1) };
@@ -237,7 +247,7 @@ fn lines(lines: &[Line]) -> Markup {
     table(["Time", "Record", "Event"], rows)
 }
 
-fn candidates(page: &Page) -> Markup {
+fn candidates(page: &Page) -> Html {
     let rows = page.candidates.iter().map(|candidate| {
         let position = candidate.position.as_ref().map_or(String::new(), |at| format!("; position {at}"));
         let rank = candidate.rank.map_or(String::new(), |rank| format!(", rank {rank}"));
@@ -250,13 +260,13 @@ fn candidates(page: &Page) -> Markup {
     table(["Member", "Priority", "Result"], rows)
 }
 
-fn phases(page: &Page) -> Markup {
+fn phases(page: &Page) -> Html {
     let rows = page.phases.iter();
     let rows = rows.map(|p| [since(p.begins_ns), span(p.took_ns), format!("{}: {}", p.label(), p.what)]);
     table(["Start", "Duration", "Phase"], rows)
 }
 
-fn footer(logs: &[Gathered]) -> Markup {
+fn footer(logs: &[Gathered]) -> String {
     let audits = logs.iter().flat_map(Gathered::files).map(|file| &file.audit);
     let audits: Vec<String> = audits
         .map(|audit| {
@@ -265,12 +275,22 @@ fn footer(logs: &[Gathered]) -> Markup {
                 0 => String::new(),
                 count => format!("; {} routine records were skipped", grouped(count)),
             };
-            format!("{member} ({} records, {}{skipped})", grouped(audit.records), audit.verdict().word())
+            format!("{member} ({} records, {}{skipped})", grouped(audit.records), audit.verdict())
         })
         .collect();
     let version = env!("CARGO_PKG_VERSION");
-    tag("footer").with(format!(
-        "pgfo {version} wrote this report, after it replayed these event logs: {}.",
-        audits.join(", ")
-    ))
+    format!("pgfo {version} wrote this report, after it replayed these event logs: {}.", audits.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_cannot_leave_its_element_or_its_attribute() {
+        let html = visible(html! { p title=("\" onclick='x'") { (prose("</p>`<b>`&\u{202e}\n")) } });
+        let expected =
+            "<p title=\"&quot; onclick=&#39;x&#39;\">&lt;/p&gt;<code>&lt;b&gt;</code>&amp;\u{fffd} </p>";
+        assert_eq!(html, expected);
+    }
 }

@@ -1,7 +1,7 @@
 //! The diagram of an incident: a lane for each member and a bar for each phase, on one linear time axis.
 
-use super::markup::{Markup, tag};
 use crate::explain::text::since;
+use maud::{Html, html};
 use pgfo_events::{MemberId, Settings};
 use pgfo_log::analysis::incidents::{Gathered, Incident, Kept, Page};
 use pgfo_log::analysis::span;
@@ -53,9 +53,10 @@ impl Axis {
         (at.clamp(self.from, self.to) - self.from) as f64 * 100.0 / (self.to - self.from) as f64
     }
 
-    fn bar(self, class: &'static str, from: i64, to: i64, content: impl Into<Markup>) -> Markup {
+    fn bar(self, class: &str, from: i64, to: i64, label: Option<&str>) -> Html {
         let (left, right) = (self.percent(from), self.percent(to));
-        tag("div").class(class).numbers(&[("x", left), ("w", (right - left).max(0.0))]).with(content)
+        let style = format!("--x:{left:.2};--w:{:.2}", (right - left).max(0.0));
+        html! { div class=(class) style=(style) { @if let Some(label) = label { span { (label) } } } }
     }
 
     /// Returns round times and their labels.
@@ -79,19 +80,13 @@ impl Axis {
 }
 
 /// Returns the diagram. `incident` is `None` for a cluster that never had a primary in these logs.
-pub(super) fn timeline(logs: &[Gathered], incident: Option<&Incident>, page: &Page) -> Markup {
+pub(super) fn timeline(logs: &[Gathered], incident: Option<&Incident>, page: &Page) -> Html {
     let of_incident =
         incident.and_then(|incident| incident.marks.iter().find_map(|m| logs[m.log].settings()));
     let Some(settings) = of_incident.or_else(|| logs.iter().find_map(Gathered::settings)) else {
-        return Markup::default();
+        return Html::default();
     };
     let axis = Axis::of(page, incident);
-    let ticks = axis
-        .ticks()
-        .map(|(at, label)| tag("span").class("tick").numbers(&[("x", axis.percent(at))]).with(label));
-    let grid = axis.ticks().map(|(at, _)| axis.bar("grid", at, at, ""));
-    let backdrop = grid.collect::<Markup>().and(outage(page, axis));
-    let lanes = settings.ids().map(|member| lane(logs, incident, page, settings, member, axis));
     let phases = page.phases.iter().map(|phase| {
         let (from, to) = (phase.begins_ns, phase.begins_ns + phase.took_ns);
         let class = match (axis.percent(from), axis.percent(to)) {
@@ -99,42 +94,41 @@ pub(super) fn timeline(logs: &[Gathered], incident: Option<&Incident>, page: &Pa
             (left, _) if left > 12.0 => "bar before",
             _ => "bar inside",
         };
-        let bar = axis.bar(class, from, to, tag("span").with(span(phase.took_ns)));
-        row("row phase", phase.label(), tag("div").class("track").with(bar))
+        (phase.label(), axis.bar(class, from, to, Some(&span(phase.took_ns))))
     });
-    let chart = tag("div").class("backdrop").set("aria-hidden", "true").with(backdrop);
-    let chart = chart
-        .and(row(
-            "row axis",
-            "",
-            tag("div").class("track").set("aria-hidden", "true").with(ticks.collect::<Markup>()),
-        ))
-        .and(lanes.collect::<Markup>())
-        .and(phases.collect::<Markup>());
-    let scroller = tag("div").class("scroll").set("tabindex", "0").set("role", "group");
-    let scroller = scroller
-        .set("aria-label", "Lanes of the members, and phases")
-        .with(tag("div").class("chart").with(chart));
-    tag("figure").with(scroller.and(tag("figcaption").with(legend(page))))
-}
-
-fn row(class: &'static str, name: impl Into<Markup>, track: Markup) -> Markup {
-    tag("div").class(class).with(tag("div").class("name").with(name).and(track))
+    let chart = html! {
+        div.backdrop aria-hidden="true" {
+            @for (at, _) in axis.ticks() { (axis.bar("grid", at, at, None)) }
+            (outage(page, axis))
+        }
+        div.row.axis {
+            div.name {}
+            div.track aria-hidden="true" {
+                @for (at, label) in axis.ticks() { span.tick style=(format!("--x:{:.2}", axis.percent(at))) { (label) } }
+            }
+        }
+        @for member in settings.ids() { (lane(logs, incident, page, settings, member, axis)) }
+        @for (name, bar) in phases { div.row.phase { div.name { (name) } div.track { (bar) } } }
+    };
+    html! {
+        figure {
+            div.scroll tabindex="0" role="group" aria-label="Lanes of the members, and phases" { div.chart { (chart) } }
+            figcaption { (legend(page)) }
+        }
+    }
 }
 
 /// Shades the write outage. The part before the first certain time is lighter.
-fn outage(page: &Page, axis: Axis) -> Markup {
-    let Some(outage) = &page.write_outage else { return Markup::default() };
+fn outage(page: &Page, axis: Axis) -> Html {
+    let Some(outage) = &page.write_outage else { return Html::default() };
     let from = outage.stopped_ns.or(outage.seen_writing_ns).unwrap_or(0);
     let possible = outage.served_until_ns().filter(|served| *served < from);
     let label =
         if outage.ended_ns.is_some() { "write outage" } else { "write outage, until the end of the logs" };
-    Markup::from(possible.map(|seen| axis.bar("outage possible", seen, from, ""))).and(axis.bar(
-        "outage",
-        from,
-        outage.ended_ns.unwrap_or(axis.to),
-        tag("span").with(label),
-    ))
+    html! {
+        @if let Some(seen) = possible { (axis.bar("outage possible", seen, from, None)) }
+        (axis.bar("outage", from, outage.ended_ns.unwrap_or(axis.to), Some(label)))
+    }
 }
 
 fn lane(
@@ -144,7 +138,7 @@ fn lane(
     settings: &Settings,
     member: MemberId,
     axis: Axis,
-) -> Markup {
+) -> Html {
     let name = settings.name(member);
     let (was_primary, won) = (page.primary.as_deref() == Some(name), page.winner.as_deref() == Some(name));
     let role = match (was_primary, won) {
@@ -165,30 +159,31 @@ fn lane(
     } else {
         is_undated.then(|| "its clock cannot be compared".to_owned())
     };
-    let heading =
-        tag("strong").with(name).and(tag("span").with(role)).and(note.map(|note| tag("em").with(note)));
-
-    let outage = page.write_outage.as_ref();
-    let before = outage.filter(|_| was_primary).and_then(|outage| {
-        let until = outage.served_until_ns().or(outage.stopped_ns)?;
-        // A partitioned primary kept accepting the writes of the clients on its side.
-        let isolated = outage.within_reach.as_ref().zip(outage.ended_ns);
-        let isolated =
-            isolated.map(|(near, ended)| axis.bar("writes isolated", until, ended - near.at_most_ns, ""));
-        Some(axis.bar("writes", axis.from, until, "").and(isolated))
-    });
-    let after = outage.and_then(|outage| outage.ended_ns).filter(|_| won);
-    let after = after.map(|ended| axis.bar("writes", ended, axis.to, ""));
-
     let points = incident.map_or_else(Vec::new, |incident| points(logs, incident, settings, member, axis));
     let mut rows: Vec<Vec<(f64, f64)>> = vec![Vec::new()];
-    let items = points.iter().map(|point| place(point, axis, &mut rows)).collect::<Markup>();
-    let track = tag("div").class("track").numbers(&[("rows", count(rows.len()))]);
-    row("row lane", heading, track.with(Markup::from(before).and(after).and(tag("ol").with(items))))
+    let items: Vec<Html> = points.iter().map(|point| place(point, axis, &mut rows)).collect();
+    html! {
+        div.row.lane {
+            div.name { strong { (name) } span { (role) } @if let Some(note) = note { em { (note) } } }
+            div.track style=(format!("--rows:{:.2}", count(rows.len()))) {
+                @if let Some(outage) = &page.write_outage {
+                    @if was_primary && let Some(until) = outage.served_until_ns().or(outage.stopped_ns) {
+                        (axis.bar("writes", axis.from, until, None))
+                        // A partitioned primary kept accepting the writes of the clients on its side.
+                        @if let Some((near, ended)) = outage.within_reach.as_ref().zip(outage.ended_ns) {
+                            (axis.bar("writes isolated", until, ended - near.at_most_ns, None))
+                        }
+                    }
+                    @if won && let Some(ended) = outage.ended_ns { (axis.bar("writes", ended, axis.to, None)) }
+                }
+                ol { @for item in items { (item) } }
+            }
+        }
+    }
 }
 
 /// Puts a label into the first row in which it overlaps no other label.
-fn place(point: &Point<'_>, axis: Axis, rows: &mut Vec<Vec<(f64, f64)>>) -> Markup {
+fn place(point: &Point<'_>, axis: Axis, rows: &mut Vec<Vec<(f64, f64)>>) -> Html {
     let label = &point.label;
     let (x, width) =
         (axis.percent(point.at), MARKER_PERCENT + CHARACTER_PERCENT * count(label.chars().count()));
@@ -201,18 +196,15 @@ fn place(point: &Point<'_>, axis: Axis, rows: &mut Vec<Vec<(f64, f64)>>) -> Mark
     });
     rows[row].push(taken);
     let time = since(point.at);
-    let marker =
-        tag("i").class(point.class).set("data-observed", if point.kept.action.heard { "yes" } else { "no" });
-    tag("li")
-        .class(if is_flipped { "flipped" } else { "plain" })
-        .numbers(&[("x", x), ("row", count(row))])
-        .title(&format!("{time}: {}", point.kept.text))
-        .with(
-            marker
-                .with("")
-                .and(tag("span").class("unseen").with(format!("{time}: ")))
-                .and(tag("span").with(label)),
-        )
+    let (class, style) =
+        (if is_flipped { "flipped" } else { "plain" }, format!("--x:{x:.2};--row:{:.2}", count(row)));
+    html! {
+        li class=(class) style=(style) title={ (time) ": " (point.kept.text) } {
+            i class=(point.class) data-observed=(if point.kept.action.heard { "yes" } else { "no" }) {}
+            span.unseen { (time) ": " }
+            span { (label) }
+        }
+    }
 }
 
 fn count(number: usize) -> f64 {
@@ -278,18 +270,18 @@ fn label(kept: &Kept, settings: &Settings) -> Option<(&'static str, String)> {
     Some((class, label.to_owned()))
 }
 
-fn legend(page: &Page) -> Markup {
-    let key = |class, text: &str| tag("span").with(tag("i").class(class).with("").and(text));
-    let outage = page
-        .write_outage
-        .as_ref()
-        .map(|_| key("key-outage", "write outage").and(key("key-writes", "accepts writes")));
-    let is_isolated = page.write_outage.as_ref().is_some_and(|outage| outage.within_reach.is_some());
-    Markup::from(outage)
-        .and(is_isolated.then(|| key("key-writes isolated", "accepts writes while it is isolated")))
-        .and(key("bad", "failure"))
-        .and(key("step", "step"))
-        .and(key("good", "recovery"))
-        .and((!page.missing_logs.is_empty()).then(|| key("step observed", "observed by another member")))
-        .and(tag("span").with("Times count from the first sign of failure."))
+fn legend(page: &Page) -> Html {
+    let key = |class: &str, text: &str| html! { span { i class=(class) {} (text) } };
+    html! {
+        @if let Some(outage) = &page.write_outage {
+            (key("key-outage", "write outage"))
+            (key("key-writes", "accepts writes"))
+            @if outage.within_reach.is_some() { (key("key-writes isolated", "accepts writes while it is isolated")) }
+        }
+        (key("bad", "failure"))
+        (key("step", "step"))
+        (key("good", "recovery"))
+        @if !page.missing_logs.is_empty() { (key("step observed", "observed by another member")) }
+        span { "Times count from the first sign of failure." }
+    }
 }

@@ -1,6 +1,6 @@
 //! R4: the time for which the primary's host was frozen. When it wakes up, PostgreSQL can commit for an instant before the guard runs.
 
-use crate::{Change, MemberView, Nanos};
+use crate::{MemberView, Nanos};
 use pgfo_events::loss::Interval;
 use pgfo_events::{Event, Observation, Record};
 use pgfo_replay::WallNanos;
@@ -21,7 +21,6 @@ impl MemberView {
     /// Folds a record while the view still has the time of the previous one.
     pub(in crate::view) fn fold_frozen_host(&mut self, record: &Record) {
         if let Some(until) = self.data.elected_until.filter(|until| *until < record.wall)
-            && self.applies(Change::CommitsAfterHostStallAreElected)
             && !matches!(record.event, Event::Observed(Observation::ProcessStarted(_)))
             && self.leases()
             && (self.lease_is_valid() || self.is_resumption(&record.event))

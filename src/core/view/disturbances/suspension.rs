@@ -1,6 +1,6 @@
 //! L14: the suspension of the local primary, and the contact with the voters on which its resumption depends.
 
-use crate::{BootNanos, Change, MemberView, Nanos, Plant, planted};
+use crate::{BootNanos, MemberView, Nanos, Plant, planted};
 use pgfo_events::{Decision, Event, GuardReport, MemberId, Message, Observation, Refusal, Term};
 use serde::{Deserialize, Serialize};
 
@@ -23,12 +23,6 @@ pub(super) struct Suspension {
     reconnected_at: Option<BootNanos>,
     /// Whether a voter has refused a renewal since the last one, because a quorum considers the primary down.
     is_held_down: bool,
-}
-
-impl Suspension {
-    pub(super) fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
 }
 
 impl MemberView {
@@ -78,13 +72,14 @@ impl MemberView {
     /// A standby waits for its primary after a reconnection. If the heartbeats of a voter were always late, as with a longer interval on that
     /// member, each would begin a new wait, and no election would take place. A primary that was heard since is awaited again.
     fn has_just_waited(&self) -> bool {
+        if planted(Plant::LateHeartbeatsDelayForever) {
+            return false;
+        }
         let reconnected_at = self.disturbances.suspension.reconnected_at;
         let heard_at = self.primary().and_then(|primary| Some(self.peer(primary)?.heard_at));
-        self.applies(Change::ReconnectionsDoNotChain)
-            && self.leadership.tenure.is_none()
+        self.leadership.tenure.is_none()
             && heard_at < reconnected_at
             && self.is_within(reconnected_at, Nanos(2 * self.reconnection_time().0))
-            && !planted(Plant::LateHeartbeatsDelayForever)
     }
 
     fn hears_blocking_set(&self) -> bool {
@@ -104,8 +99,7 @@ impl MemberView {
         let Event::Observed(Observation::GuardReported(GuardReport::Resumed { since, .. })) = event else {
             return false;
         };
-        self.applies(Change::ResumptionExtendsElectedTime)
-            && self.suspended().is_some_and(|current| current.since == *since)
+        self.suspended().is_some_and(|current| current.since == *since)
     }
 
     /// Returns whether a member is known to have a suspended primary.

@@ -1,11 +1,12 @@
 //! The positions that prove a candidate to have every acknowledged commit (Q3), and whether this member's own position may serve
 //! as such evidence (Q5).
 
-use crate::{BootNanos, Change, MemberView, Plant, TAKEOVER_GAP_MAX, Transition, Trust, planted};
+use crate::{BootNanos, Change, MemberView, Origin, Plant, TAKEOVER_GAP_MAX, Transition, Trust, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     Announcement, Answer, BootId, Decision, Event, FreezeOutcome, Heartbeat, Lsn, MemberId, Message,
     Observation, Position, ProbeReport, SyncDecision, SyncMessage, SyncObservation, SyncProof, Term,
+    Unelectable,
 };
 
 /// A slow link transfers this much WAL in about a second.
@@ -47,10 +48,52 @@ impl MemberView {
         let position = match &self.quorum_commit.store {
             Some(store) => store.range.filter(|_| store.stopped_for >= Some(term)).map(|(_, end)| end),
             None if planted(Plant::UnfrozenPositionProves) => self.rough_position(),
-            None => self.frozen_end(term).or_else(|| self.stopped_primary_position()),
+            None => self
+                .frozen_end(term)
+                .or_else(|| self.stopped_primary_position())
+                .or_else(|| self.frozen_fork(term)),
         };
         let end = position.filter(|end| self.is_bound(*end) || planted(Plant::GoneBackCounts))?;
+        if self.hears_of_later_copy(end) {
+            return None;
+        }
         Some(self.intact_end_past_fork(term, end).unwrap_or(end))
+    }
+
+    /// Q3: returns whether a heartbeat shows that this former primary has lost WAL. The candidate may not reach that member.
+    fn hears_of_later_copy(&self, end: Position) -> bool {
+        if planted(Plant::PrimaryIgnoresCopies) || planted(Plant::RefusedFreezeHidesCopy) {
+            return false;
+        }
+        if !self.applies(Change::FormerPrimaryHeedsCopies) {
+            return false;
+        }
+        let Some(state) = self.binding_sync_state().filter(|state| state.primary == self.me()) else {
+            return false;
+        };
+        // E3: a winner that this member does not know may have used the same timeline ID.
+        let is_elsewhere = |heard: &Heartbeat| {
+            heard.electable != Err(Unelectable::NotRegistered)
+                && heard.extensions.known_end.is_some_and(|theirs| theirs.lineage != end.lineage)
+        };
+        let others =
+            self.settings.others().filter(|member| !self.heartbeat(*member).is_some_and(is_elsewhere));
+        let mut copies = others.filter_map(|member| self.heard_position(member, end.lineage));
+        copies.any(|copy| self.history().disproves_primary(state, end, copy))
+    }
+
+    /// E16: returns where this member's own promotions left the history, if they precede the state's primary and the standby is frozen.
+    /// It has received no WAL since, so it has confirmed no later commit, even if that primary has listed it.
+    fn frozen_fork(&self, term: Term) -> Option<Position> {
+        if !self.applies(Change::ForkBoundsConfirmedCommits) {
+            return None;
+        }
+        let (state, (first, fork)) = self.binding_sync_state().zip(self.verified_fork())?;
+        let is_frozen = self.voting.term_frozen >= term && self.frozen_at().is_some();
+        let is_earlier = state.primary != self.me() && first < state.version.term;
+        let has_followed =
+            self.data.attached >= Some(first) || self.has_streamed(self.unannounced_timeline()?);
+        (is_frozen && is_earlier && !has_followed && !self.is_unidentified()).then_some(fork)
     }
 
     /// E18: returns the intact position, if the damage begins at or after the point where the state's primary left this timeline.
@@ -62,16 +105,13 @@ impl MemberView {
             && winner
                 .fork()
                 .is_some_and(|(parent, fork)| parent == end.lineage && Lsn(0) < fork && fork <= intact.lsn);
-        (is_decided && self.applies(Change::DamagePastForkIsNoEvidence)).then_some(intact)
+        is_decided.then_some(intact)
     }
 
     /// E18: returns the end of the frozen WAL, including a part that cannot be replayed.
     fn frozen_end(&self, term: Term) -> Option<Position> {
         let intact = self.frozen_position(term)?;
-        if planted(Plant::DamageHidesCommits)
-            || !self.applies(Change::ProofCountsDamagedWal)
-            || planted(Plant::PreVotePositionCounts)
-        {
+        if planted(Plant::DamageHidesCommits) || planted(Plant::PreVotePositionCounts) {
             return Some(intact);
         }
         Some(Position { lsn: self.frozen_at()?.lsn?, ..intact }).max(self.damaged_until())
@@ -105,23 +145,18 @@ impl MemberView {
 
     fn stopped_primary_position(&self) -> Option<Position> {
         let lineage = self.announced().filter(|winner| winner.primary == self.me())?.lineage;
-        let intact = self.lineage() == Some(lineage) && !self.diverged() && !self.is_unidentified();
+        let intact = self.origin() == Origin::Announced(lineage) && !self.is_unidentified();
         // Q3: a sealed instance acknowledges nothing more, so the end of its WAL stays valid during its crash recovery.
-        let recovers = self.applies(Change::WalEndOutlastsSealedRecovery)
-            && self.local.runs == Some(true)
-            && self.local.sealed
-            && self.answer().is_none();
+        let recovers = self.local.runs == Some(true) && self.local.sealed && self.answer().is_none();
         let stopped = (self.local.runs == Some(false) || recovers) && self.leadership.tenure.is_none();
-        let lsn = self.quorum_commit.evidence.wal_end.filter(|_| intact && stopped)?;
-        Some(Position { lineage, lsn })
+        let lsn = self.quorum_commit.evidence.wal_end?;
+        (intact && stopped).then_some(Position { lineage, lsn })
     }
 
     /// E2: a former primary cannot be frozen during its crash recovery. It has no upstream (Q10) and a known position, so it
     /// counts as stopped until it answers.
     pub(in crate::view) fn freeze_outcome(&self, observed: &FreezeOutcome) -> FreezeOutcome {
-        let recovers = self.applies(Change::WalEndOutlastsSealedRecovery)
-            && self.binding_sync_state().is_some()
-            && self.stopped_primary_position().is_some();
+        let recovers = self.binding_sync_state().is_some() && self.stopped_primary_position().is_some();
         match observed {
             FreezeOutcome::NotObserved { .. } if recovers => FreezeOutcome::NothingRuns,
             other => other.clone(),
@@ -142,9 +177,12 @@ impl MemberView {
     /// Q12: records the beginning of a fetch. A primary that has to fetch WAL of its own timeline has lost that WAL (Q5).
     fn begin_fetch(&mut self, from: MemberId, until: Lsn) {
         self.quorum_commit.evidence.fetching = self.standby_lsn().map(|own| (from, own));
+        if planted(Plant::PrimaryNeverBehind) {
+            return;
+        }
         let wrote =
             self.announced().is_some_and(|w| w.primary == self.me() && self.lineage() == Some(w.lineage));
-        if wrote && !self.is_repair(until) && !planted(Plant::PrimaryNeverBehind) {
+        if wrote && !self.is_repair(until) {
             self.go_back();
         }
     }
@@ -159,12 +197,8 @@ impl MemberView {
 
     fn conclude_evidence(&mut self, decision: &Decision) {
         match decision {
-            Decision::CatchUpOrdered { from, until, .. } if self.applies(Change::FetchesAreTracked) => {
-                self.begin_fetch(*from, *until)
-            }
-            Decision::QuorumCommit(SyncDecision::Proven(proof))
-                if self.applies(Change::WinnerOmitsLaggingStandbys) =>
-            {
+            Decision::CatchUpOrdered { from, until, .. } => self.begin_fetch(*from, *until),
+            Decision::QuorumCommit(SyncDecision::Proven(proof)) => {
                 self.quorum_commit.evidence.lagging =
                     self.settings.others().filter(|it| self.lags(*it, proof)).collect();
             }
@@ -187,31 +221,20 @@ impl MemberView {
             Decision::CandidacyOpened { term, .. } => {
                 (evidence.term, evidence.reported) = (*term, Vec::new())
             }
-            Decision::FreezePromised { .. }
-                if !self.revision.applies(Change::WalEndOutlastsSealedRecovery) =>
-            {
-                evidence.wal_end = None
-            }
             Decision::PromotionOrderedOf { .. }
             | Decision::LeaseExtended { .. }
-            | Decision::FenceOrdered { .. }
-                if self.revision.applies(Change::WalEndOutlastsSealedRecovery) =>
-            {
-                evidence.wal_end = None;
-            }
+            | Decision::FenceOrdered { .. } => evidence.wal_end = None,
             Decision::CatchUpOrdered { from, .. } if !evidence.fetched_from.contains(from) => {
                 evidence.fetched_from.push(*from);
             }
             Decision::ElectionAbandoned { .. }
+            | Decision::CandidacyYielded { .. }
             | Decision::ElectionWon { .. }
             | Decision::AnnouncementAdopted(_) => {
                 evidence.fetched_from.clear();
             }
             Decision::QuorumCommit(SyncDecision::Proven(proof)) => {
                 self.data.state.apply(Transition::Proven { term: proof.term, at: proof.own });
-            }
-            Decision::CandidacyYielded { .. } if self.revision.applies(Change::YieldResetsTriedSources) => {
-                evidence.fetched_from.clear()
             }
             Decision::QuorumCommit(SyncDecision::DiscardOrdered) => self.go_back(),
             _ => {}
@@ -233,11 +256,7 @@ impl MemberView {
             }
             Observation::WalEndRead { end } => evidence.wal_end = *end,
             Observation::CatchUpCompleted { .. } => evidence.end_fetch(),
-            Observation::PostmasterSeen { sealed, .. }
-                if !sealed || !self.revision.applies(Change::WalEndOutlastsSealedRecovery) =>
-            {
-                evidence.wal_end = None
-            }
+            Observation::PostmasterSeen { sealed: false, .. } => evidence.wal_end = None,
             Observation::QuorumCommit(SyncObservation::Checked { outcome: Ok(report), .. }) => {
                 evidence.unsynced_in = (!report.fsync).then_some(boot);
             }
@@ -246,25 +265,17 @@ impl MemberView {
                 self.see_own_wal(end, end);
             }
             Observation::ProbeCompleted { target, report: ProbeReport::Answered(answer), took, .. } => {
-                evidence.wal_end.take_if(|_| {
-                    *target == me
-                        && self.revision.applies(Change::WalEndOutlastsSealedRecovery)
-                        && self.local.runs == Some(true)
-                });
                 if *target != me {
-                    self.see_primary_wal(*target, answer, BootNanos(self.now.0.saturating_sub(took.0)));
-                } else if let Some(own) = self.rough_position().filter(|_| answer.in_recovery) {
-                    let replayed = answer.replayed.map(|lsn| Position { lsn, ..own });
-                    if self.settled() {
-                        self.see_own_wal(Some(own), replayed);
-                    } else if self.applies(Change::UnsettledReplayRaisesKnownPosition)
-                        && !planted(Plant::RefusedFreezeHidesCopy)
-                        && let Some(replayed) = replayed
-                    {
-                        // Q5: the WAL may go on, but what has been replayed was on disk. This would also hide that bug.
-                        self.data.state.apply(Transition::Durable(replayed));
-                    }
+                    return self.see_primary_wal(
+                        *target,
+                        answer,
+                        BootNanos(self.now.0.saturating_sub(took.0)),
+                    );
                 }
+                if self.local.runs == Some(true) {
+                    evidence.wal_end = None;
+                }
+                self.see_standby_wal(answer);
             }
             Observation::MessageReceived { from, message, .. } => match message {
                 Message::Heartbeat(heartbeat) => self.see_replayed(*from, heartbeat),
@@ -283,6 +294,25 @@ impl MemberView {
 
     fn go_back(&mut self) {
         self.data.state.apply(Transition::Doubted { now: self.now });
+    }
+
+    fn see_standby_wal(&mut self, answer: &Answer) {
+        if !answer.in_recovery {
+            return;
+        }
+        let Some(own) = self.rough_position() else { return };
+        let replayed = answer.replayed.map(|lsn| Position { lsn, ..own });
+        if self.settled() {
+            return self.see_own_wal(Some(own), replayed);
+        }
+        // The rule below would hide this bug.
+        if planted(Plant::RefusedFreezeHidesCopy) {
+            return;
+        }
+        // Q5: the WAL may go on, but what has been replayed was on disk.
+        if let Some(replayed) = replayed {
+            self.data.state.apply(Transition::Durable(replayed));
+        }
     }
 
     /// `end` is the end of the local WAL, and `durable` is a position that it still has after any restart.
@@ -312,20 +342,23 @@ impl MemberView {
     /// The primary's own position may be unflushed or lie within a record. What a standby has replayed, or a WAL store
     /// has confirmed, is complete on both disks.
     fn see_replayed(&mut self, from: MemberId, heartbeat: &Heartbeat) {
-        let Some(own) = self.rough_position().filter(|_| self.is_writable() && self.lease_is_valid()) else {
+        if !self.is_writable() || !self.lease_is_valid() {
             return;
-        };
+        }
+        let Some(own) = self.rough_position() else { return };
         let follows =
             heartbeat.electable.is_ok() && heartbeat.announced.is_some_and(|a| a.lineage == own.lineage);
         let standby =
             heartbeat.postgres.filter(|p| follows && p.streaming && p.timeline == Some(own.lineage.timeline));
         let confirmed = self.quorum_commit.standbys.progress.get(&from).and_then(|progress| progress.flushed);
-        let is_counted = self.applies(Change::StoredWalRaisesKnownPosition)
-            && self.is_synchronous(from)
-            && !planted(Plant::PrimaryNeverBehind);
         let is_on_timeline = confirmed > self.announced().and_then(Announcement::fork).map(|(_, at)| at);
-        let stored =
-            heartbeat.extensions.sync.stored.map(|(_, end)| end).filter(|_| is_counted && is_on_timeline);
+        let mut stored = None;
+        if self.is_synchronous(from) && is_on_timeline {
+            stored = heartbeat.extensions.sync.stored.map(|(_, end)| end);
+        }
+        if planted(Plant::PrimaryNeverBehind) {
+            stored = None;
+        }
         let replayed = standby.and_then(|p| p.replayed).or(stored).filter(|lsn| *lsn <= own.lsn);
         if let Some(lsn) = replayed {
             self.data.state.apply(Transition::Durable(Position { lsn, ..own }));

@@ -1,7 +1,7 @@
 //! Decides whether the WAL after a fork may contain an acknowledged commit. A proven election (Q3) rules that out only if the
 //! new timeline began at or after the position of the proof.
 
-use crate::{Change, MemberView};
+use crate::MemberView;
 use pgfo_events::loss::{Count, Divergence, LostCommits};
 use pgfo_events::{Announcement, Lsn, SyncState, Term};
 
@@ -23,18 +23,14 @@ impl MemberView {
     pub(in crate::view) fn is_short_fork(&self, found: &Divergence) -> bool {
         let fork = found.fork;
         // The data may have followed a winner that a later election has skipped (Q13).
-        let has_left = self.applies(Change::OwnForkIsNotShort)
-            && self.lineage().is_some_and(|own| own.timeline < found.timeline)
+        let has_left = self.lineage().is_some_and(|own| own.timeline < found.timeline)
             && (found.timeline_begin == fork
                 || self
                     .winners_at(fork)
                     .any(|it| it.lineage.timeline == found.timeline && Some(it.primary) != self.primary())
                 || self.followed_promotion(found).is_some_and(|it| it.fork == fork));
         let missed = || self.sync_state()?.floor_after((self.lineage()?, fork));
-        self.applies(Change::ShortForkIsLoss)
-            && missed().is_some()
-            && !has_left
-            && !self.is_abandoned_fork(fork)
+        missed().is_some() && !has_left && !self.is_abandoned_fork(fork)
             || self.winners_at(fork).any(|winner| self.quorum_commit.short_forks.contains(&winner.term))
     }
 
@@ -44,7 +40,7 @@ impl MemberView {
 
     /// The state and the announcement of a term arrive in either order.
     pub(super) fn note_short_fork(&mut self) {
-        let Some(state) = self.sync_state().filter(|_| self.applies(Change::ShortForkIsLoss)) else { return };
+        let Some(state) = self.sync_state() else { return };
         let mut winners = self.winners.history.iter().rev();
         let Some(winner) = winners.find(|it| it.forked.is_some() && it.term <= state.version.term) else {
             return;

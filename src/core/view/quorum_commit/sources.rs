@@ -57,8 +57,7 @@ impl MemberView {
         let newest =
             self.announced().map(|winner| winner.lineage).filter(|line| self.lineage() != Some(*line));
         let offered = self.heartbeat(member).and_then(|heartbeat| self.standby_wal(heartbeat));
-        self.applies(Change::StandbyOffersNewestTimeline)
-            && self.past_fork_bytes() == Some(0)
+        self.past_fork_bytes() == Some(0)
             && newest.zip(offered).is_some_and(|(line, (timeline, _))| line.timeline == timeline)
     }
 
@@ -73,10 +72,7 @@ impl MemberView {
         let postgres =
             heartbeat.postgres.filter(|p| p.in_recovery == Some(true) && p.system_id == self.system_id())?;
         // E16: without quorum commit, only the timeline reveals a member that is electable after its own promotion.
-        if self.applies(Change::OwnPromotionsAreTracked)
-            && self.sync_state().is_none()
-            && postgres.timeline? > heartbeat.announced?.lineage.timeline
-        {
+        if self.sync_state().is_none() && postgres.timeline? > heartbeat.announced?.lineage.timeline {
             return None;
         }
         // E3: a heartbeat has only the timeline ID, which two winners may have used.
@@ -93,10 +89,10 @@ impl MemberView {
     pub(crate) fn heard_position(&self, member: MemberId, lineage: Lineage) -> Option<Position> {
         let heartbeat = self.heartbeat(member)?;
         // E3: a member that was added again reports its unregistered log instead of its divergence. A log that was rolled back
-        // may be wrong about the timeline, so its WAL still counts.
-        if self.applies(Change::KnownEndRevealsOtherTimeline)
-            && self.membership.roster.incarnations.get(usize::from(member.0)) == Some(&None)
-            && heartbeat.extensions.known_end.is_some_and(|end| end.lineage != lineage)
+        // may be wrong about the timeline, so its WAL still counts. A WAL store knows its timeline without the log.
+        let is_added = self.membership.roster.incarnations.get(usize::from(member.0)) == Some(&None);
+        let is_store = self.settings.is_witness(member) && self.applies(Change::FormerPrimaryHeedsCopies);
+        if (is_added || is_store) && heartbeat.extensions.known_end.is_some_and(|end| end.lineage != lineage)
         {
             return None;
         }
@@ -136,7 +132,7 @@ impl MemberView {
     /// E3: returns whether a standby's reason not to be electable may hide that no log explains its timeline. Its WAL is left to the
     /// search before the promotion (E20), which verifies each record.
     fn may_be_unexplained(&self, member: MemberId) -> bool {
-        self.heartbeat(member).filter(|_| self.applies(Change::UnexplainedDataIsCompared)).is_some_and(|it| {
+        self.heartbeat(member).is_some_and(|it| {
             it.extensions.sync.obstacle == Some(SyncObstacle::MayHaveGoneBack)
                 && matches!(it.electable, Err(Unelectable::NotRegistered | Unelectable::AdoptionUnderWay))
                 && it.postgres.is_some_and(|postgres| postgres.timeline > Some(Timeline(1)))
@@ -145,12 +141,13 @@ impl MemberView {
 
     /// E3: returns whether a member knows that its timeline is another one than the local one, although it has the same ID.
     fn is_on_twin(&self, member: MemberId) -> bool {
+        if planted(Plant::AdoptionFetchesTwin) {
+            return false;
+        }
         let theirs = self.heartbeat(member).and_then(|it| Some(it.extensions.known_end?.lineage));
-        self.applies(Change::AdoptionAvoidsOtherTimeline)
-            && !planted(Plant::AdoptionFetchesTwin)
-            && theirs
-                .zip(self.lineage())
-                .is_some_and(|(theirs, own)| theirs != own && theirs.timeline == own.timeline)
+        theirs
+            .zip(self.lineage())
+            .is_some_and(|(theirs, own)| theirs != own && theirs.timeline == own.timeline)
     }
 
     /// Returns the member from which an adoption fetches next. A member is tried again only if the local WAL has grown since.

@@ -1,7 +1,7 @@
 //! Q11: if all synchronous standbys stall at once although they are healthy, the primary is the likely cause. It then keeps the
 //! second copy for a while, because no standby could take over from a primary that dies after it has given that copy up.
 
-use crate::{BootNanos, Change, MemberView, Nanos, Plant, planted};
+use crate::{BootNanos, MemberView, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{Heartbeat, Lsn, MemberId, SyncObstacle, SyncRule, SyncState, Verdict};
 
@@ -23,9 +23,10 @@ struct Stall {
 
 impl MemberView {
     fn stall(&self, state: &SyncState) -> Option<Stall> {
-        let listed = self.listed_rule().filter(|_| {
-            self.applies(Change::CommonStallImplicatesPrimary) && !planted(Plant::StallEndsWaiting)
-        })?;
+        if planted(Plant::StallEndsWaiting) {
+            return None;
+        }
+        let listed = self.listed_rule()?;
         let stuck_since = |member: &MemberId| {
             let progress = self.quorum_commit.standbys.progress.get(member)?;
             let is_connected = progress.flushed > Some(Lsn(0));
@@ -33,11 +34,12 @@ impl MemberView {
         };
         let stalls: Vec<BootNanos> = listed.standbys().iter().filter_map(stuck_since).collect();
         let is_disconnected = |member: &MemberId| {
-            self.applies(Change::DisconnectedStandbyStallsToo)
-                && self.quorum_commit.standbys.progress.get(member).is_some_and(|it| it.flushed.is_none())
+            self.quorum_commit.standbys.progress.get(member).is_some_and(|it| it.flushed.is_none())
         };
-        let since =
-            stalls.iter().max().filter(|_| self.confirming_standbys(state).iter().all(is_disconnected))?;
+        if !self.confirming_standbys(state).iter().all(is_disconnected) {
+            return None;
+        }
+        let since = stalls.iter().max()?;
         let lasted_units = self.now.nanos_since(*since) / self.stall_unit().0;
         Some(Stall { healthy: stalls.len() as u64, lasted_units })
     }
@@ -71,17 +73,19 @@ impl MemberView {
     /// Returns whether this primary has lost all its standbys, and the other voters are about to replace it because they cannot query
     /// it. As the only copy, it would be the only member that can win, although clients probably cannot reach it either.
     pub(super) fn awaits_takeover(&self, state: &SyncState) -> bool {
+        if planted(Plant::UnreachablePrimaryGoesAlone) {
+            return false;
+        }
         let cannot_query = |member| {
-            self.heartbeat(member).filter(|_| self.responds(member)).is_some_and(|heard| {
-                // D5: a primary that is slow for its own daemon too is not replaced.
-                matches!(heard.verdict, Verdict::Suspect | Verdict::Unreachable)
-                    || heard.extensions.primary_is_slow && !self.finds_primary_slow()
-            })
+            self.responds(member)
+                && self.heartbeat(member).is_some_and(|heard| {
+                    // D5: a primary that is slow for its own daemon too is not replaced.
+                    matches!(heard.verdict, Verdict::Suspect | Verdict::Unreachable)
+                        || heard.extensions.primary_is_slow && !self.finds_primary_slow()
+                })
         };
         let stuck = self.quorum_commit.standbys.progress.values().filter_map(|it| it.stuck_since);
-        self.applies(Change::UnreachablePrimaryKeepsCopy)
-            && !planted(Plant::UnreachablePrimaryGoesAlone)
-            && state.rule.count() > 0
+        state.rule.count() > 0
             && self.is_quorum(cannot_query)
             && !self.is_pausing()
             && self.can_be_replaced()
@@ -93,8 +97,7 @@ impl MemberView {
     /// Returns whether the primary's heartbeat shows that it is about to give up the second copy.
     pub(crate) fn is_losing_standbys(&self, primary: &Heartbeat) -> bool {
         let sync = &primary.extensions.sync;
-        self.applies(Change::UnreachablePrimaryKeepsCopy)
-            && sync.waiting > 0
+        sync.waiting > 0
             && sync.confirming.is_empty()
             && self.sync_state().is_some_and(|state| !state.policy.strict && state.rule.count() > 0)
     }

@@ -2,7 +2,7 @@
 //! the flush position that PostgreSQL reports, so a standby whose daemon is stopped still counts.
 
 use crate::view::instances::divergence_of;
-use crate::{BootNanos, Change, MemberView, Nanos, Plant, Trust, planted};
+use crate::{BootNanos, MemberView, Nanos, Plant, Trust, planted};
 use alloc::collections::BTreeMap;
 use pgfo_events::prelude::*;
 use pgfo_events::{Heartbeat, Lsn, MemberId, SyncObstacle, SyncReport, SyncRule, SyncStanding, SyncState};
@@ -69,8 +69,7 @@ impl MemberView {
         let (now, patience) = (self.now, self.settings.lease_duration.0 / PATIENCE_DIVISOR);
         let earlier_end =
             self.quorum_commit.standbys.wal_end.replace(report.wal_end).unwrap_or(report.wal_end);
-        let limits_lag =
-            self.applies(Change::LaggingStandbyLeavesList) && !self.quorum_commit.policy().strict;
+        let limits_lag = !self.quorum_commit.policy().strict;
         let lag_max = LAG_UNITS * self.stall_unit().0;
         let in_blip = self.patience_in_blip();
         for member in self.settings.others() {
@@ -113,12 +112,11 @@ impl MemberView {
         let reasons = [
             (!self.settings.has_postgres() && !self.settings.keeps_wal(), SyncObstacle::KeepsNoWal),
             // Q10: no other obstacle may hide this one.
-            (self.applies(Change::DivergenceIsReportedFirst) && self.diverged(), SyncObstacle::Diverged),
+            (self.diverged(), SyncObstacle::Diverged),
             (self.settings.extensions.nosync, SyncObstacle::OptedOut),
             (report.is_some_and(|report| !report.fsync), SyncObstacle::FsyncOff),
             (report.is_some_and(|report| report.delayed && report.in_recovery), SyncObstacle::Delayed),
             (self.prefers_cascade(), SyncObstacle::Cascades),
-            (self.diverged(), SyncObstacle::Diverged),
             (own.store.as_ref().is_some_and(|store| store.failure.is_some()), SyncObstacle::StoreFails),
             (self.trust() == Trust::MayHaveGoneBack, SyncObstacle::MayHaveGoneBack),
         ];
@@ -141,10 +139,12 @@ impl MemberView {
     /// Q7: returns whether this standby may confirm commits, and too few other members do so for the policy `strict`. The primary
     /// lists only a standby that streams from it (Q10), so a cascaded standby has to move first.
     pub(crate) fn is_needed_for_commits(&self) -> bool {
-        let is_strict = self.applies(Change::NeededStandbyLeavesCascade)
-            && self.sync_state().is_some_and(|state| state.policy.strict);
+        let is_strict = self.sync_state().is_some_and(|state| state.policy.strict);
         let may_confirm = self.votes(self.me()) && !self.settings.extensions.nosync;
-        let primary = self.primary().filter(|_| is_strict && may_confirm).and_then(|it| self.heartbeat(it));
+        if !is_strict || !may_confirm {
+            return false;
+        }
+        let primary = self.primary().and_then(|primary| self.heartbeat(primary));
         primary.map(|heartbeat| &heartbeat.extensions.sync).is_some_and(|sync| {
             let Some(SyncRule::Any { count, standbys }) = &sync.applied else { return false };
             let others = standbys.iter().filter(|it| **it != self.me() && sync.confirming.contains(it));
@@ -215,11 +215,11 @@ impl MemberView {
     /// Q10: returns whether a member's data is proven to be on this primary's timeline history. PostgreSQL takes the first position
     /// that a listed receiver reports for a confirmation, even if that position lies on another timeline.
     fn is_on_own_history(&self, member: MemberId) -> bool {
+        if planted(Plant::UnprovenStandbyListed) {
+            return true;
+        }
         // A WAL store drops the WAL past the fork before it connects.
-        if self.settings.is_witness(member)
-            || !self.applies(Change::OnlyProvenStandbysAreListed)
-            || planted(Plant::UnprovenStandbyListed)
-        {
+        if self.settings.is_witness(member) {
             return true;
         }
         let (standbys, heartbeat) = (&self.quorum_commit.standbys, self.heartbeat(member));

@@ -2,7 +2,7 @@
 
 use crate::health::readiness::of_findings;
 use pgfo_core::MemberView;
-use pgfo_events::{Capability, MemberId};
+use pgfo_events::MemberId;
 use pgfo_log::analysis::escapes::{Escape, checks_commit_guard};
 use pgfo_operator::Unusable;
 use pgfo_story::sync_obstacle;
@@ -24,15 +24,9 @@ pub(crate) fn would_await(view: &MemberView, returns: impl Fn(MemberId) -> bool)
     pgfo_operator::would_await(view, &of_findings(view), returns)
 }
 
-/// Returns the voters whose release would vote without regard to the synchronous state.
-pub(super) fn older_voters(view: &MemberView) -> impl Iterator<Item = MemberId> {
-    let is_older = |member: &MemberId| view.lacks(*member, Capability::QuorumCommit);
-    view.settings.others().filter(|member| view.votes(*member) && !view.has_left(*member)).filter(is_older)
-}
-
 /// Returns whether the confirmed commits are where the synchronous state says.
 pub(crate) fn keeps_confirmed(view: &MemberView) -> bool {
-    view.binding_sync_state().is_some() && older_voters(view).next().is_none()
+    view.binding_sync_state().is_some()
 }
 
 /// Returns whether an election would keep every acknowledged commit, because the primary acknowledges only confirmed ones.

@@ -1,13 +1,13 @@
 //! The faults and the hints of quorum commit.
 
 use super::commits::{Confirmations, is_paused};
-use super::election::{older_voters, unusable, would_await};
+use super::election::{unusable, would_await};
 use crate::health::names;
 use crate::health::readiness::finding_of;
 use pgfo_api::status::HealthFault;
 use pgfo_core::MemberView;
 use pgfo_core::instances::postgres_of;
-use pgfo_events::{Capability, Fencing, MemberId, SyncObstacle, SyncPolicy, SyncRule};
+use pgfo_events::{Fencing, MemberId, SyncObstacle, SyncPolicy, SyncRule};
 use pgfo_story::{sync_obstacle, sync_rule};
 use pgfo_system::finding::Check;
 use pgfo_system::runbook::Heading;
@@ -57,25 +57,6 @@ pub(crate) fn with_primary(view: &MemberView, primary: MemberId, excluded: &[Mem
             copies_missing(view, &seen, excluded).or_else(|| copies_in_one_location(view, &seen, excluded)),
         );
         add(Heading::FailoverWouldWait, failover_would_wait(view, &seen, primary));
-        for member in older_voters(view) {
-            let name = view.settings.name(member);
-            let what = format!(
-                "{name} runs a release of pgfo without quorum commit, and may vote for a standby that lacks \
-                 acknowledged commits; upgrade pgfo on {name}"
-            );
-            add(Heading::GuaranteeAtRisk, Some(what));
-        }
-        for member in members(view)
-            .filter(|it| seen.state.policy.other_location && view.lacks(*it, Capability::Locations))
-        {
-            let name = view.settings.name(member);
-            add(
-                Heading::GuaranteeAtRisk,
-                Some(format!(
-                    "{name} runs a release of pgfo without replication.confirm; upgrade pgfo on {name}"
-                )),
-            );
-        }
         let unfenced = || {
             "fencing.mode is \"off\", so a former primary may go on acknowledging commits that its successor lacks; \
              set fencing.mode = \"guard\" on all members"
@@ -104,7 +85,6 @@ fn why_not_confirming(
         _ if !view.votes(member) => "it has no vote",
         _ if excluded.contains(&member) => "work is planned on it",
         None => "its daemon is unreachable",
-        _ if view.lacks(member, Capability::QuorumCommit) => "its release of pgfo has no quorum commit",
         _ if postgres.is_some_and(|it| !it.alive) => "its PostgreSQL is not running",
         Some(Some(why)) => sync_obstacle(why),
         _ if postgres.is_some_and(|it| !it.streaming) => "it does not stream",
@@ -245,9 +225,8 @@ fn policy_in_force(view: &MemberView) -> SyncPolicy {
 /// Returns the data members whose configuration differs from the policy in force.
 fn differing(view: &MemberView) -> impl Iterator<Item = (MemberId, SyncPolicy)> {
     let in_force = policy_in_force(view);
-    let reports = |m: &MemberId| !view.settings.is_witness(*m) && !view.lacks(*m, Capability::QuorumCommit);
     members(view)
-        .filter(reports)
+        .filter(|member| !view.settings.is_witness(*member))
         .filter_map(|member| Some((member, view.sync_standing_of(member)?.policy)))
         .filter(move |(_, policy)| !policy.agrees_with(in_force))
 }
@@ -256,19 +235,15 @@ fn differing(view: &MemberView) -> impl Iterator<Item = (MemberId, SyncPolicy)> 
 fn not_in_force(view: &MemberView) -> Option<String> {
     let in_force = policy_in_force(view);
     let current = || differing(view).filter(|(_, policy)| policy.edition >= in_force.edition);
-    let (_, wanted) =
-        current().max_by_key(|(_, policy)| policy.edition).filter(|_| !view.settings.is_shadow())?;
+    let (_, wanted) = current().max_by_key(|(_, policy)| policy.edition)?;
     let with: Vec<MemberId> = current().filter(|(_, it)| it.agrees_with(wanted)).map(|(m, _)| m).collect();
     let (switches_on, needs_all) = (!in_force.is_quorum(), wanted.edition == in_force.edition);
     let reason = |member: MemberId| {
         let name = view.settings.name(member);
         let (must_support, must_agree) =
             (switches_on && view.votes(member), needs_all && !view.settings.is_witness(member));
-        match view.sync_standing_of(member).filter(|_| !view.lacks(member, Capability::QuorumCommit)) {
+        match view.sync_standing_of(member) {
             None if !must_support && !must_agree => None,
-            None if view.reaches(member) => {
-                Some(format!("{name} runs a release without quorum commit: upgrade pgfo there"))
-            }
             None => Some(format!("{name} is unreachable: start its daemon")),
             Some(it) => (must_agree && !it.policy.agrees_with(wanted))
                 .then(|| format!("{name} is configured for {}", policy_words(it.policy))),

@@ -26,7 +26,7 @@ struct Case {
 impl Case {
     fn healthy() -> Self {
         let mut published = Published::by("n1", 60_000);
-        published.view.revision = pgfo_core::Revision::CURRENT;
+
         published.view.membership.roster.incarnations = vec![Some(published.view.process.incarnation); 3];
         published.view.primary_status.primary_lsn = Some((TERM, Lsn(LSN)));
         let case = Self {

@@ -105,6 +105,9 @@ impl StoreTask {
             Some(Doubt::HistoryReplaced) => "the primary's data has replaced the cluster's history",
             Some(Doubt::PrimaryWentBack) => "the primary has lost WAL that it had sent",
             Some(Doubt::ShortFork) => "a standby was promoted before the position with which it was elected",
+            Some(Doubt::Confirmed) => {
+                "this store has confirmed it to the former primary, and the election did not compare it"
+            }
             Some(Doubt::Unproven) => "a later election is not known to have kept every acknowledged commit",
         };
         self.set_aside(shared, why).await.map(|()| shared)

@@ -37,7 +37,7 @@
  * @property {?{to: ?string, given_up: ?string}} switchover
  * @property {Member[]} members
  * @property {{name: string, passive: boolean, members: string[], can_be_lost: boolean, cost: string}[]} [sites]
- * @property {Replication} [replication] The daemon of an earlier release does not send it.
+ * @property {Replication} replication
  */
 
 /**

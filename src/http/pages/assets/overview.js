@@ -187,10 +187,8 @@ function finding(tone, key, text, runbook) {
  */
 export function findings({ status, assessment }) {
   const { to, given_up: why } = status.switchover || {};
-  // The daemon of an earlier release sends no assessment.
-  const problems = assessment.level === 'unknown' ? status.faults : assessment.problems;
   const items = [
-    ...problems.map((fault) => finding(fault.level === 'critical' ? 'bad' : 'warn', fault.kind, fault.what, fault.runbook)),
+    ...assessment.problems.map((fault) => finding(fault.level === 'critical' ? 'bad' : 'warn', fault.kind, fault.what, fault.runbook)),
     ...assessment.planned.filter((work) => !work.overdue).map((work) => finding('hint', work.kind, `planned work: ${work.what}`)),
     ...assessment.expected.map((fault) => finding('hint', fault.kind, fault.what, fault.runbook)),
     ...(to && why ? [finding('hint', 'switchover', `the last switchover to ${to} was aborted; ${why}`)] : []),
@@ -206,8 +204,7 @@ export function findings({ status, assessment }) {
  * @returns {Tree} The locations with the cost of their loss, or nothing if there is only one.
  */
 export function locations({ status }) {
-  // The daemon of an earlier release sends no cost.
-  const items = (status.sites || []).filter((site) => site.cost).map((site) => finding(site.can_be_lost ? 'hint' : 'warn', site.name,
+  const items = (status.sites || []).map((site) => finding(site.can_be_lost ? 'hint' : 'warn', site.name,
     `location ${site.name}${site.passive ? ' (passive)' : ''}: ${site.members.join(', ') || 'no members'}; if it is lost, ${site.cost}`));
   return items.length > 0 && h('section', { key: 'locations', 'aria-labelledby': 'locations' },
     h('h2', { id: 'locations' }, 'Locations'), h('ul', { class: 'card findings' }, items));

@@ -119,8 +119,6 @@ pub(super) fn measure(bench: &Bench, length: Duration, http: bool) -> anyhow::Re
     let json = json!({
         "seconds": seconds, "processes": processes, "cpu_s_a_minute": cpu_total,
         "private_max_mb": if http { WITH_HTTP_MAX_MB } else { PRIVATE_MAX_MB },
-        // Scripts for earlier releases read these two keys. The result does not depend on them.
-        "cpu_max": 0.1, "resident_max_mb": if http { 25.0 } else { 20.0 },
         "log": { "records_a_day": records_a_day }, "reached": reached,
         "http": http, "proportional_mb": together,
     });
@@ -149,9 +147,8 @@ pub(super) fn stop(node: &Node) -> anyhow::Result<()> {
 pub(super) fn count(pid: u32) -> anyhow::Result<Counted> {
     let dir = format!("/proc/{pid}");
     let dir = Path::new(&dir);
-    let stat =
-        pgfo_system::os::ProcessStat::read(pid)?.ok_or_else(|| anyhow::anyhow!("process {pid} has ended"))?;
-    let mut counted = Counted { cpu_ticks: stat.cpu_ticks, ..Counted::default() };
+    let stat = pgfo_system::proc::stat(pid)?.ok_or_else(|| anyhow::anyhow!("process {pid} has ended"))?;
+    let mut counted = Counted { cpu_ticks: pgfo_system::proc::cpu_ticks(&stat), ..Counted::default() };
     let status = pgfo_system::limited::read_to_string(dir.join("status"))?;
     counted.resident_kib = named(&status, "VmRSS:");
     counted.private_kib = named(&status, "RssAnon:");

@@ -92,8 +92,6 @@ pub(super) fn measure(bench: &Bench, records_a_day: Option<u64>) -> anyhow::Resu
     let json = json!({
         "recorded": with_failover.len(), "append_buffered": append_buffered, "append_flushed": append_flushed,
         "audit_a_second": in_memory, "audit_from_disk_a_second": from_disk,
-        // Scripts for earlier releases read this key. The result does not depend on it.
-        "audit_min": 1e6,
         "day_records": day_records, "day_audit_s": day_audit_s, "day_bytes": day_bytes,
         "day_packed_bytes": day_packed_bytes, "day_bytes_max": DAY_BYTES_MAX,
         "day_packed_bytes_max": DAY_PACKED_BYTES_MAX, "reached": reached,

@@ -190,8 +190,6 @@ pub(super) fn measure(bench: &Bench) -> anyhow::Result<Measured> {
     text += shrinking.as_ref().map_or(nothing, |s| &s.text);
     let json = json!({
         "swarm": swarms.json, "calm": calms.json, "drill": drills.json,
-        // Scripts for earlier releases read these three keys. The result does not depend on them.
-        "simulated_min": 100_000.0, "failovers_min": 2_000.0, "campaign_max_s": 60.0,
         "seeds": seeds, "minutes": MINUTES, "threads": threads,
         "campaign_s": campaign_s, "campaign_core_s": each_core_s, "campaign_of_10_000_s": all_s,
         "wrong": wrong, "shrinking": shrinking.map(|s| s.json), "reached": reached,

@@ -107,7 +107,7 @@ pub(super) fn json(scenario: &Scenario, line: &NarratedLine) -> serde_json::Valu
         "at_s": line.at.0 as f64 / 1e9,
         "member": line.member.map(|member| settings.name(member)),
         "term": line.term,
-        "level": line.level.word(),
+        "level": line.level.to_string(),
         "text": line.text,
     })
 }

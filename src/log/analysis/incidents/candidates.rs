@@ -4,8 +4,8 @@
 use super::gathered::{Gathered, Kept};
 use super::incident::Incident;
 use crate::detection::What;
+use pgfo_core::MemberView;
 use pgfo_core::choice::Criterion;
-use pgfo_core::{Change, MemberView};
 use pgfo_events::{Decision, Event, MemberId, Message, Observation, Placement, Position, Settings};
 use pgfo_story::{electable, grouped, lineage};
 use serde::Serialize;
@@ -72,9 +72,10 @@ pub(super) fn candidates(logs: &[Gathered], incident: &Incident, settings: &Sett
     rows
 }
 
-/// Returns how the members of a planned election ranked, pair by pair. Earlier revisions had another order.
+/// Returns how the members of a planned election ranked, pair by pair.
 pub(super) fn advantages(view: &MemberView, event: &Event) -> Vec<((MemberId, MemberId), Criterion)> {
-    if !view.applies(Change::PreferencesPrecedePosition) {
+    // Up to core revision 10, the position came first. Today's order would give a reason that the members never had.
+    if view.revision.predates(11) {
         return Vec::new();
     }
     let Event::Decided(Decision::ElectionPlanned { placements, .. }) = event else {

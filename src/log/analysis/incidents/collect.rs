@@ -115,6 +115,7 @@ impl Gathering {
             }
             Seen::Record(record) => self.see(record),
             Seen::Skipped { after, states } => self.skip(after, states),
+            Seen::Stored(states) => self.view = Some(states.view.clone()),
         }
     }
 

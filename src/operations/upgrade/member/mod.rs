@@ -51,7 +51,7 @@ pub fn perform(config_file: &Path) -> anyhow::Result<()> {
     if let Err(why) = &result {
         journal::report(
             Priority::Error,
-            format_args!("pgfo: the step {} of the upgrade has failed: {why}", step.name()),
+            format_args!("pgfo: the step {step} of the upgrade has failed: {why}"),
         );
     }
     upgrade::write(&run.join(OUTCOME), &Outcome { id, result }, 0o600)
@@ -138,8 +138,9 @@ fn stop(
                 .map_err(|it| anyhow::anyhow!(it.why))??;
         }
     }
-    // The command of an earlier release names no pause, and starts the primary without releasing the standbys.
-    (record.term, record.pause, record.is_primary_held) = (term, pause, primary.is_some() && pause.is_some());
+    (record.term, record.pause) = (term, pause);
+    // An upgrade that release 0.3.0 began has recorded no pause, and may have started the primary without releasing the standbys.
+    record.is_primary_held = primary.is_some() && pause.is_some();
     member.enter(record, Phase::Stopped)?;
     instance::stop(member, record)?;
     record.old_checkpoint = proofs::checkpoint(&record.old)?;

@@ -406,7 +406,7 @@ impl World {
         step: &Step,
         failure: Option<Effect>,
     ) -> Result<(), String> {
-        self.log(|| format!("  {} on {}", step.name(), NAMES[member]));
+        self.log(|| format!("  {step} on {}", NAMES[member]));
         let mut record = self.known(member)?.ok_or("it takes part in no upgrade")?;
         require(failure != Some(Effect::None), "the step has failed")?;
         match phases::admit(step, &record) {

@@ -15,16 +15,12 @@ const GOODBYE_MAX: Duration = Duration::from_millis(50);
 type Connection = Pin<Box<dyn Future<Output = Result<(), tokio_postgres::Error>> + Send>>;
 
 /// Must be dropped after the connection's client, which makes the connection send `Terminate`.
+#[derive(derive_more::Debug)]
+#[debug("Driver")]
 pub(super) struct Driver {
     /// Empty once the connection has ended.
     connection: Arc<Mutex<Option<Connection>>>,
     _dropped: oneshot::Sender<()>,
-}
-
-impl std::fmt::Debug for Driver {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Driver")
-    }
 }
 
 impl Driver {

@@ -43,7 +43,7 @@ impl Loop {
             }
             if is_resolved {
                 let again = fence(&self.dir, None, Head::Unknown, &mut |within| self.disk.seal(within));
-                let took = pgfo_core::Nanos(boot_now().nanos_since(outcome.started));
+                let took = pgfo_replay::Nanos(boot_now().nanos_since(outcome.started));
                 outcome = FenceOutcome {
                     killed: outcome.killed + again.killed,
                     started: outcome.started,

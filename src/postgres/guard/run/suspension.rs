@@ -3,8 +3,7 @@
 use super::Loop;
 use crate::guard::facts::Input;
 use crate::guard::stopped::Stopped;
-use pgfo_core::Nanos;
-use pgfo_replay::BootNanos;
+use pgfo_replay::{BootNanos, Nanos};
 use pgfo_system::os::boot_now;
 use std::io;
 use std::time::Duration;

@@ -30,7 +30,7 @@
       {{ ([_pgfo.cluster] if _pgfo_host.is_primary and groups.pgfo_data | length > 1 else [])
          + _pgfo_primaries | selectattr('major', 'in', _pgfo_majors) | map(attribute='cluster') | list }}
 
-# Unlike --all-clusters, these two tasks can omit a cluster, and they work with release 0.5.0.
+# Unlike --all-clusters, these two tasks can omit a cluster.
 - name: Make sure that every primary can move
   pgfo.cluster.run:
     cluster: "{{ item }}"
