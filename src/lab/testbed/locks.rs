@@ -2,9 +2,11 @@
 //! an open file, so the kernel releases it however the holder exits.
 
 use super::error::{DemoError, Result};
+use super::wait::Deadline;
+use procfs_core::{FromRead as _, Uptime};
 use std::fs::{File, OpenOptions, TryLockError};
 use std::net::TcpListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// This is below Linux's ephemeral ports (32768 and up), so an outgoing connection cannot take one of these ports.
@@ -15,6 +17,10 @@ const BLOCK_PORTS: u16 = 32;
 const BLOCKS: u16 = 390;
 /// A slot is held for seconds, so polling more often gains nothing.
 const SLOT_POLL: Duration = Duration::from_millis(100);
+/// A further cluster starts once a quarter of a processor has been idle for this long.
+const IDLE_WINDOW: Duration = Duration::from_millis(500);
+/// Other programs may keep the processors busy indefinitely.
+const IDLE_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// A block of free loopback ports, reserved until it is dropped.
 #[derive(Debug)]
@@ -70,17 +76,51 @@ impl PortBlock {
 pub fn take_slot(slots: u16) -> Result<File> {
     assert!(slots > 0, "a cluster needs a slot to run in");
     loop {
-        for number in 0..slots {
-            let file = open(&format!("slot-{number}"))?;
-            match file.try_lock() {
-                Ok(()) => return Ok(file),
-                Err(TryLockError::WouldBlock) => {}
-                Err(TryLockError::Error(source)) => {
-                    return Err(DemoError::Io { doing: "lock", path: dir(), source });
-                }
-            }
+        if let Some(slot) = (0..slots).find_map(|number| try_slot(number).transpose()) {
+            return slot;
         }
         std::thread::sleep(SLOT_POLL);
+    }
+}
+
+/// Waits until the processors have time for a further cluster. Heartbeats and probes cost the same on a slow machine, so clusters
+/// beyond its capacity gain no throughput, and cause timeouts in each other. Two clusters may always run.
+///
+/// # Errors
+/// Returns an error if the lock directory is not writable, or if `/proc/uptime` cannot be read.
+pub fn await_idle_processor(slots: u16) -> Result<()> {
+    let deadline = Deadline::after(IDLE_WAIT_MAX);
+    // The waiting processes take turns, so that one idle moment does not start all of them.
+    let turn = open("turn")?;
+    turn.lock().map_err(DemoError::io("lock", &dir()))?;
+    while !deadline.has_passed() && slots_taken(slots)? >= 2 {
+        let before = idle_time()?;
+        std::thread::sleep(IDLE_WINDOW);
+        if idle_time()?.saturating_sub(before) >= IDLE_WINDOW / 4 {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Returns how long the processors have been idle in total.
+fn idle_time() -> Result<Duration> {
+    let path = Path::new("/proc/uptime");
+    let uptime =
+        Uptime::from_file(path).map_err(std::io::Error::other).map_err(DemoError::io("read", path))?;
+    Ok(uptime.idle_duration())
+}
+
+fn slots_taken(slots: u16) -> Result<usize> {
+    (0..slots).map(|number| Ok(usize::from(try_slot(number)?.is_none()))).sum()
+}
+
+fn try_slot(number: u16) -> Result<Option<File>> {
+    let file = open(&format!("slot-{number}"))?;
+    match file.try_lock() {
+        Ok(()) => Ok(Some(file)),
+        Err(TryLockError::WouldBlock) => Ok(None),
+        Err(TryLockError::Error(source)) => Err(DemoError::Io { doing: "lock", path: dir(), source }),
     }
 }
 

@@ -65,7 +65,7 @@ pub use host::check_hosts;
 pub use interrupt::clean_up_on_interrupt;
 pub use ledger::{Ack, AckKey, Ledger, Outage};
 pub use load::{Load, Running};
-pub use locks::{PortBlock, take_slot};
+pub use locks::{PortBlock, await_idle_processor, take_slot};
 pub use networks::{Filter, SHARED_PORT, filters_possible, networks_possible};
 pub use node::{Node, StopMode};
 pub use postgres_bin::PostgresBin;

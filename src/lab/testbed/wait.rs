@@ -7,6 +7,9 @@ use std::time::{Duration, Instant};
 const POLL: Duration = Duration::from_millis(15);
 /// The longest poll interval, for checks that start processes.
 const POLL_MAX: Duration = Duration::from_millis(300);
+/// A check that takes longer than [`POLL_MAX`] is followed by a pause of the same length, up to this limit. Each `pgfo status` makes
+/// all members inspect their hosts, so it would otherwise keep a slow machine from recovering.
+const SLOW_POLL_MAX: Duration = Duration::from_secs(2);
 
 /// How long to wait.
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +48,9 @@ pub(crate) fn poll<T>(deadline: Deadline, mut check: impl FnMut() -> Result<T, S
         let checked = Instant::now();
         match check() {
             Err(_) if !deadline.has_passed() => {
-                std::thread::sleep((checked.elapsed() * 9).min(begun.elapsed() / 4).clamp(POLL, POLL_MAX));
+                let took = checked.elapsed();
+                let longest = took.clamp(POLL_MAX, SLOW_POLL_MAX);
+                std::thread::sleep((took * 9).min(begun.elapsed() / 4).clamp(POLL, longest));
             }
             seen => return seen,
         }
