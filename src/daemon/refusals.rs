@@ -101,6 +101,15 @@ pub(crate) fn refusal(view: &MemberView, config: &Config, why: Refusal) -> Contr
             format!("run `pgfo status` on {} for the cause and the remedy", name(member)),
         ),
         Refusal::Behind { named, best, gap } => return behind(name(named), name(best), gap),
+        Refusal::SystemsDiffer { named, other } => (
+            MAY_LOSE_COMMITS,
+            format!(
+                "{} and {} have different system identifiers, so one of them has the data of another cluster",
+                name(named),
+                name(other)
+            ),
+            format!("check their databases, and add --accept-data-loss if {} has the right ones", name(named)),
+        ),
         Refusal::Unprovable(member) => (
             MAY_LOSE_COMMITS,
             format!("{} may lack acknowledged commits", name(member)),

@@ -167,8 +167,14 @@ fn lags_without_logs(view: &MemberView, facts: &Facts, named: MemberId) -> Optio
     if view.announced().is_some() {
         return None;
     }
-    let best = adoptable(view, facts)?.adoption.member;
     let standby = |member| postgres_of(view, member).filter(|postgres| postgres.in_recovery == Some(true));
+    let system = standby(named)?.system_id;
+    let known = current(view).filter_map(|member| Some((member, postgres_of(view, member)?.system_id?)));
+    let (same, others): (Vec<_>, Vec<_>) = known.partition(|(_, id)| system.is_none_or(|own| own == *id));
+    if let Some(&(other, _)) = others.first().filter(|_| others.len() >= same.len()) {
+        return Some(Refusal::SystemsDiffer { named, other });
+    }
+    let best = adoptable(view, facts)?.adoption.member;
     let (own, other) = standby(named).zip(standby(best)).filter(|(a, b)| a.system_id == b.system_id)?;
     let (own_end, other_end) = wal_end(view, named).zip(wal_end(view, best))?;
     let gap = match own.timeline.zip(other.timeline) {

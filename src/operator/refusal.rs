@@ -41,6 +41,11 @@ pub enum Refusal {
         best: MemberId,
         gap: Gap,
     },
+    /// E10: the standby `named` has another system identifier than `other`, and no log knows which one is the cluster's.
+    SystemsDiffer {
+        named: MemberId,
+        other: MemberId,
+    },
     /// Q3: this member says that no election can prove it complete.
     Unprovable(MemberId),
     /// Only the daemon of this member can examine the data of a forced adoption.

@@ -502,14 +502,15 @@ impl World {
 
     /// Returns whether another standby would corrupt its data by following `named` (E3). After every log was lost, no member
     /// knows which history a timeline number belongs to. The operator therefore compares the history files of the other members
-    /// with those of `named`, and does not name that member if this function returns true.
+    /// with those of `named`, and does not name that member if this function returns true. `pgfo adopt` itself refuses a standby
+    /// of another cluster.
     pub(super) fn would_spoil(&self, named: MemberId) -> bool {
         let Some(source) = self.node(named).postgres.as_ref().filter(|_| self.every_log_lost) else {
             return false;
         };
         let others = self.nodes.iter().filter(|n| n.id != named).filter_map(|n| n.postgres.as_ref());
         let fit = |p: &Postgres| self.histories.fit(p.branch, p.lsn, source.branch, source.lsn);
-        others.map(fit).any(|fit| fit == Fit::StreamsWrongly)
+        source.of_other_system || others.map(fit).any(|fit| fit == Fit::StreamsWrongly)
     }
 
     /// Returns whether the cluster can do without the log of `id`. Members are rebuilt one at a time: a new log grants no lease

@@ -2,8 +2,7 @@
 
 use crate::support;
 
-use pgfo_lab::testbed::{Builder, Cluster};
-use std::process::Command;
+use pgfo_lab::testbed::{Builder, StopMode};
 use support::log_messages::{Reason, wait_said};
 use support::{
     await_said, finish, healthy, member_status, receive_lsn, restart_with_target, wait_followed, wait_member,
@@ -189,16 +188,8 @@ fn a_standby_of_another_cluster_is_never_promoted() {
     let builder = support::quick_cluster().data(3);
     let cluster = healthy(builder.node_toml("node3", "[failover]\npriority = 1000"));
     let outsider = cluster.node("node3");
-    {
-        // This cluster does not wait for a slot: waiting for a second slot while holding one could deadlock.
-        let other = Cluster::builder().slots(u16::MAX).data(1).own_system_id().build().unwrap();
-        other.node("node1").stop_postgres(pgfo_lab::testbed::StopMode::Fast).unwrap();
-        outsider.stop_postgres(pgfo_lab::testbed::StopMode::Fast).unwrap();
-        let (from, to) = (other.node("node1").data_directory().unwrap(), outsider.data_directory().unwrap());
-        support::delete_data(&cluster, outsider);
-        assert!(Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap().success());
-        std::fs::write(to.join("standby.signal"), "").unwrap();
-    }
+    outsider.stop_postgres(StopMode::Fast).unwrap();
+    support::replace_with_other_system(&cluster, outsider);
     outsider.start_postgres().unwrap();
     assert!(outsider.is_in_recovery().unwrap());
     let primary = cluster.node("node1");

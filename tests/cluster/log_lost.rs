@@ -89,6 +89,32 @@ fn after_every_log_is_lost_a_lagging_standby_is_adopted_only_with_consent() {
     assert!(said.contains("bytes of WAL behind") && !lagging.is_in_recovery().unwrap(), "{said}");
 }
 
+/// E10: without a log, only the operator knows which system identifier is the cluster's.
+#[test]
+fn after_every_log_is_lost_a_standby_of_another_cluster_is_not_adopted_by_mistake() {
+    let cluster = support::healthy(support::quick_cluster().data(2).witness(1));
+    let [former, outsider] = ["node1", "node2"].map(|name| cluster.node(name));
+    former.query("CREATE TABLE kept AS SELECT 1").unwrap();
+    for node in cluster.nodes() {
+        node.kill_node().unwrap();
+        lose_log(node);
+    }
+    support::replace_with_other_system(&cluster, outsider);
+    cluster.node("witness1").start_daemon().unwrap();
+    cluster.data_nodes().for_each(support::boot);
+    for (name, key) in [("node1", "replay_lsn"), ("node2", "replay_lsn"), ("witness1", "able")] {
+        support::wait_member(&cluster, (former, name), "known", within(30), |it| !it[key].is_null());
+    }
+    for command in ["adopt node2", "adopt node1"] {
+        let refusal = support::expect(former, command, 5);
+        assert!(refusal.contains("different system identifiers"), "{refusal}");
+    }
+    assert!(cluster.writable_nodes().is_empty());
+    support::expect(former, "adopt node1 --accept-data-loss", 0);
+    former.query("INSERT INTO kept VALUES (2)").unwrap();
+    assert!(outsider.is_in_recovery().unwrap());
+}
+
 #[test]
 fn a_lost_log_votes_once_it_is_registered() {
     let cluster = support::quick_cluster().data(3).build().unwrap();

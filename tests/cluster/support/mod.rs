@@ -253,6 +253,17 @@ pub(crate) fn boot(node: &Node) {
     node.start_daemon().unwrap();
 }
 
+/// Replaces the data of a stopped instance with that of a standby from another `initdb`.
+pub(crate) fn replace_with_other_system(cluster: &Cluster, node: &Node) {
+    // This cluster does not wait for a slot: waiting for a second slot while holding one could deadlock.
+    let other = Cluster::builder().slots(u16::MAX).data(1).own_system_id().build().unwrap();
+    other.node("node1").stop_postgres(pgfo_lab::testbed::StopMode::Fast).unwrap();
+    let (from, to) = (other.node("node1").data_directory().unwrap(), node.data_directory().unwrap());
+    delete_data(cluster, node);
+    assert!(std::process::Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap().success());
+    std::fs::write(to.join("standby.signal"), "").unwrap();
+}
+
 /// Rebuilds `node` as a standby of `primary` from a new base backup. Does nothing if `node` is that primary: a killed primary
 /// that restarts with all WAL may win the election itself.
 pub(crate) fn rebuild(node: &Node, primary: &Node) {
