@@ -101,6 +101,10 @@ changes! {
     IsolationOutlastsCrash = 20,
     /// M5: a member forgets the plan of a pause that it does not hold when the primary's heartbeat reports its end.
     UnheldPlanEndsWithHeartbeat = 20,
+    /// E3: a member that reports another timeline with the ID of the newest one is not a source of the newest.
+    TwinOfNewestTimelineIsNoSource = 20,
+    /// E12: a voter refuses a candidate that has just reconnected while the restarting former primary has more WAL.
+    ReturnedCandidateAwaitsFormerPrimary = 20,
     /// H4: a timer that fires early ends no pre-vote.
     PreVoteOutlastsEarlyTimer = 20,
 }

@@ -112,6 +112,7 @@ impl World {
                 self.observe(id, hand, Observation::PostmasterGone { sealed });
                 self.report_remains(id);
             }
+            Happening::RemainsRead { clean_shutdown, end } => self.read_remains(id, clean_shutdown, end),
             Happening::ReceiverEnded => self.observe(id, hand, Observation::ReceiverEnded),
             Happening::Observed(actor, observation) => self.observe(id, actor, *observation),
             Happening::DaemonStops => {

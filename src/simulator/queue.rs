@@ -115,6 +115,11 @@ pub enum Happening {
     StoreReceives(Run),
     /// The kernel reports the exit of the postmaster.
     PostmasterGone,
+    /// The daemon reads the data directory of a stopped instance, whose WAL ended at `end` when the postmaster exited.
+    RemainsRead {
+        clean_shutdown: bool,
+        end: pgfo_events::Lsn,
+    },
     /// The WAL receiver process has exited.
     ReceiverEnded,
     Observed(pgfo_events::Actor, Box<pgfo_events::Observation>),
@@ -157,6 +162,7 @@ impl Happening {
             Self::PostmasterGone => SOURCE_POSTMASTER,
             Self::DaemonStops => 6,
             Self::SyncPoll { .. } | Self::StoreTended | Self::StoreReceives(_) => 7,
+            Self::RemainsRead { .. } => 16 + u64::from(pgfo_events::Actor::PostgresController.number()),
             Self::Observed(actor, _) => 16 + u64::from(actor.number()),
             Self::Delivery { from: peer, .. }
             | Self::Connected { peer, .. }

@@ -4,7 +4,7 @@ use super::postgres::{Postgres, Process};
 use super::queue::{Event, Happening};
 use super::world::World;
 use pgfo_core::Nanos;
-use pgfo_events::{Actor, MemberId, Observation, StartOutcome};
+use pgfo_events::{Actor, Lsn, MemberId, Observation, StartOutcome};
 
 /// The time until two checks have found the same state.
 const REMAINS_REPORTED_AFTER: Nanos = Nanos::from_millis(400);
@@ -31,8 +31,14 @@ impl World {
         let now = self.now();
         let Some(p) = &self.node(id).postgres else { return };
         let clean_shutdown = p.was_stopped_cleanly(now);
-        let left = Box::new(Observation::PostgresLeft { clean_shutdown, end: Some(p.lsn) });
-        self.for_daemon(id, REMAINS_REPORTED_AFTER, Happening::Observed(Actor::PostgresController, left));
+        self.for_daemon(id, REMAINS_REPORTED_AFTER, Happening::RemainsRead { clean_shutdown, end: p.lsn });
+    }
+
+    /// The daemon reads the end of the WAL after its second check, so it sees what the backends wrote after the postmaster's exit.
+    pub(super) fn read_remains(&mut self, id: MemberId, clean_shutdown: bool, end: Lsn) {
+        let stopped = self.node(id).postgres.as_ref().filter(|p| !p.lives());
+        let end = Some(stopped.map_or(end, |p| p.lsn));
+        self.observe(id, Actor::PostgresController, Observation::PostgresLeft { clean_shutdown, end });
     }
 
     /// E19: reports whether the announced primary, which has just been fenced, was shut down cleanly.

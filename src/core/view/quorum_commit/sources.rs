@@ -57,7 +57,10 @@ impl MemberView {
         let newest =
             self.announced().map(|winner| winner.lineage).filter(|line| self.lineage() != Some(*line));
         let offered = self.heartbeat(member).and_then(|heartbeat| self.standby_wal(heartbeat));
+        let is_twin =
+            self.applies(Change::TwinOfNewestTimelineIsNoSource) && self.is_on_twin_of(newest, member);
         self.past_fork_bytes() == Some(0)
+            && !is_twin
             && newest.zip(offered).is_some_and(|(line, (timeline, _))| line.timeline == timeline)
     }
 
@@ -139,15 +142,13 @@ impl MemberView {
         })
     }
 
-    /// E3: returns whether a member knows that its timeline is another one than the local one, although it has the same ID.
-    fn is_on_twin(&self, member: MemberId) -> bool {
+    /// E3: returns whether a member knows that its timeline is another one than `line`, although it has the same ID.
+    fn is_on_twin_of(&self, line: Option<Lineage>, member: MemberId) -> bool {
         if planted(Plant::AdoptionFetchesTwin) {
             return false;
         }
         let theirs = self.heartbeat(member).and_then(|it| Some(it.extensions.known_end?.lineage));
-        theirs
-            .zip(self.lineage())
-            .is_some_and(|(theirs, own)| theirs != own && theirs.timeline == own.timeline)
+        theirs.zip(line).is_some_and(|(theirs, line)| theirs != line && theirs.timeline == line.timeline)
     }
 
     /// Returns the member from which an adoption fetches next. A member is tried again only if the local WAL has grown since.
@@ -159,7 +160,8 @@ impl MemberView {
         let is_newest = |member| self.settings.is_witness(member) || self.offers_newest_timeline(member);
         self.members_ahead()
             .filter(is_fresh)
-            .filter(|(member, _)| !self.may_be_unexplained(*member) && !self.is_on_twin(*member))
+            .filter(|(member, _)| !self.may_be_unexplained(*member))
+            .filter(|(member, _)| !self.is_on_twin_of(self.lineage(), *member))
             .max_by_key(|(member, end)| (is_newest(*member), *end))
     }
 }
