@@ -103,6 +103,11 @@ impl Membership {
         &self.members
     }
 
+    /// Returns the data members that have not been removed, with their IDs.
+    pub fn data_members(&self) -> impl Iterator<Item = (MemberId, &Member)> {
+        self.iter().filter(|(_, member)| !member.removed && member.conninfo.is_some())
+    }
+
     /// Returns the members with their IDs.
     pub fn iter(&self) -> impl Iterator<Item = (MemberId, &Member)> {
         (0..=u8::MAX).map(MemberId).zip(&self.members)

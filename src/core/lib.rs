@@ -47,7 +47,7 @@ pub use roles::{Role, ViewRole, roles};
 pub use shape::Shape;
 pub use shape::request;
 pub use states::States;
-pub use supervision::{DEADLINE_AGAIN, Remedy, RestartBudget, catch_panics, remedy};
+pub use supervision::{DEADLINE_AGAIN, Remedy, RestartBudget, catch_panics, panic_message, remedy};
 pub(crate) use supervision::{freeze_overdue, report_overdue};
 pub use view::instances;
 pub use view::reach::{KeepsRole, LocalReach};

@@ -89,11 +89,12 @@ pub(crate) fn freeze_overdue(view: &MemberView, since: Option<BootNanos>) -> boo
 pub fn catch_panics<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     // Only `std` can catch a panic. It is visible in this function alone.
     extern crate std;
-    std::panic::catch_unwind(core::panic::AssertUnwindSafe(work)).map_err(|panic| words_of(panic.as_ref()))
+    std::panic::catch_unwind(core::panic::AssertUnwindSafe(work))
+        .map_err(|panic| panic_message(panic.as_ref()))
 }
 
 /// Returns a panic's message.
-fn words_of(panic: &(dyn core::any::Any + Send)) -> String {
+pub fn panic_message(panic: &(dyn core::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|s| (*s).to_owned());
     text.or_else(|| panic.downcast_ref::<String>().cloned())
         .unwrap_or_else(|| "a panic without a message".to_owned())

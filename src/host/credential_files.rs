@@ -1,6 +1,7 @@
 //! Reads and writes the files that hold credentials. The daemon owns them, but often not their directory, such as `/etc/pgfo`.
 
 use anyhow::Context as _;
+use pgfo_config::places_near_log;
 use pgfo_system::limited;
 use pgfo_system::os::{if_there, write_whole, write_whole_for};
 use serde::Serialize;
@@ -14,14 +15,6 @@ use std::path::{Path, PathBuf};
 pub const KEYS: &str = "keys.json";
 /// The name of the file with the state of the last change of the password.
 pub const PASSWORD: &str = "password.json";
-
-/// Returns the places of a state file. Like the member list, it is kept next to the log directory so that it outlives the log, and
-/// inside that directory if the other place is not writable.
-pub fn places(log_dir: &Path, name: &str) -> [PathBuf; 2] {
-    let mut beside = log_dir.as_os_str().to_owned();
-    beside.push(format!(".{name}"));
-    [PathBuf::from(beside), log_dir.join(name)]
-}
 
 /// Returns the file in which the administrator of a host accepts a new certificate authority. `config` is the configuration file.
 pub fn acceptance_file(config: &Path) -> PathBuf {
@@ -38,7 +31,7 @@ pub fn accepted_authority(config: &Path) -> Option<pgfo_peer::Fingerprint> {
 
 /// Reads a state file, or returns the default value if there is none.
 pub fn load<T: DeserializeOwned + Default>(log_dir: &Path, name: &str) -> anyhow::Result<T> {
-    for path in places(log_dir, name).into_iter().rev() {
+    for path in places_near_log(log_dir, name).into_iter().rev() {
         let read =
             if_there(limited::read(&path)).with_context(|| format!("could not read {}", path.display()))?;
         if let Some(bytes) = read {
@@ -52,7 +45,7 @@ pub fn load<T: DeserializeOwned + Default>(log_dir: &Path, name: &str) -> anyhow
 }
 
 pub async fn store(log_dir: &Path, name: &str, value: &impl Serialize) -> anyhow::Result<()> {
-    let ([beside, within], bytes) = (places(log_dir, name), serde_json::to_vec_pretty(value)?);
+    let ([beside, within], bytes) = (places_near_log(log_dir, name), serde_json::to_vec_pretty(value)?);
     off_thread(move || {
         let written = match write_whole(&beside, &bytes, 0o600) {
             Ok(()) => if_there(fs::remove_file(&within)).map(drop),

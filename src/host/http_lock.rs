@@ -53,7 +53,8 @@ pub(crate) fn is_locked(path: &Path) -> io::Result<bool> {
     if_there(File::open(path))?.map_or(Ok(false), |file| is_contended(file.try_lock_shared()))
 }
 
-fn is_contended(attempt: Result<(), TryLockError>) -> io::Result<bool> {
+/// Returns whether an attempt to lock a file has failed because another process holds the lock.
+pub fn is_contended(attempt: Result<(), TryLockError>) -> io::Result<bool> {
     match attempt {
         Ok(()) => Ok(false),
         Err(TryLockError::WouldBlock) => Ok(true),

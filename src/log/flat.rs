@@ -13,6 +13,7 @@ use super::damage::{Damage, DamageKind};
 use super::entry::{BLOCK_RAW_BYTES_MAX, Entry, Header, pack};
 use super::hash::{Hash, digest};
 use super::source::{EntrySource, FrameStream, Stored};
+use super::stamp;
 use pgfo_events::Incarnation;
 use pgfo_replay::Seq;
 use std::io::{self, Read, Write};
@@ -24,8 +25,7 @@ const VERSION_PLAIN: u16 = 1;
 const VERSION_CHECKPOINT: u16 = 2;
 /// A file in which a core revision begins.
 const VERSION_BOUNDARIES: u16 = 3;
-const HEADER_BODY_BYTES: usize = 8 + 2 + 4 * 8 + Hash::BYTES;
-pub(crate) const HEADER_BYTES: usize = HEADER_BODY_BYTES + Hash::BYTES;
+pub(crate) const HEADER_BYTES: usize = stamp::BYTES;
 const TRAILER_BODY_BYTES: usize = 8 + Hash::BYTES;
 const CHECK_BYTES: usize = 8;
 /// The size of the frames collected for one chunk, in bytes. With one more frame, it stays below the limit of a block.
@@ -46,15 +46,8 @@ pub(crate) struct FlatHeader {
 
 impl FlatHeader {
     fn encode(&self, version: u16) -> Vec<u8> {
-        let mut bytes = FLAT_MAGIC.to_vec();
-        bytes.extend_from_slice(&version.to_le_bytes());
-        for number in [self.origin.0, self.incarnation.0, self.first.0, self.last.0] {
-            bytes.extend_from_slice(&number.to_le_bytes());
-        }
-        bytes.extend_from_slice(&self.before.0);
-        let check = digest(&[&bytes]);
-        bytes.extend_from_slice(&check.0);
-        bytes
+        let numbers = [self.origin.0, self.incarnation.0, self.first.0, self.last.0];
+        stamp::encode(*FLAT_MAGIC, version, numbers, self.before)
     }
 
     /// Reads and checks the header at the start of `input`.
@@ -63,28 +56,15 @@ impl FlatHeader {
         if !read_whole(input, &mut bytes)? {
             return Ok(Err("the file is truncated inside its header".to_string()));
         }
-        let (body, check) = bytes.split_at(HEADER_BODY_BYTES);
-        if digest(&[body]).0 != check {
+        let Some((version, numbers, before)) = stamp::decode(*FLAT_MAGIC, &bytes) else {
             return Ok(Err("checksum mismatch".to_string()));
-        }
-        let version = u16::from_le_bytes([body[8], body[9]]);
+        };
         if !(VERSION_PLAIN..=VERSION_BOUNDARIES).contains(&version) {
             return Ok(Err(format!("file version {version} is unknown; use a newer release")));
         }
-        let number = |index: usize| {
-            let mut buffer = [0; 8];
-            buffer.copy_from_slice(&body[10 + 8 * index..18 + 8 * index]);
-            u64::from_le_bytes(buffer)
-        };
-        let mut before = [0; Hash::BYTES];
-        before.copy_from_slice(&body[42..]);
-        let header = Self {
-            origin: Incarnation(number(0)),
-            incarnation: Incarnation(number(1)),
-            first: Seq(number(2)),
-            last: Seq(number(3)),
-            before: Hash(before),
-        };
+        let [origin, incarnation, first, last] = numbers;
+        let (origin, incarnation) = (Incarnation(origin), Incarnation(incarnation));
+        let header = Self { origin, incarnation, first: Seq(first), last: Seq(last), before };
         let rooted = header.first > Seq(1) || header.before == Header::begin(header.origin).before;
         if !rooted || header.first == Seq(0) || header.last.0 == u64::MAX {
             return Ok(Err("the start of the log does not match its incarnation".to_string()));

@@ -4,7 +4,8 @@
 //! Two slots in different pages are written alternately, each with a checksum. A write that is torn by a power failure destroys
 //! only the older slot, and the other slot remains valid.
 
-use super::hash::{Hash, digest};
+use super::hash::Hash;
+use super::stamp::{self, BYTES as SLOT_BYTES};
 use pgfo_events::Incarnation;
 use pgfo_replay::Seq;
 use std::fs::{File, OpenOptions};
@@ -16,9 +17,6 @@ use std::path::Path;
 const SLOT_STRIDE_BYTES: u64 = 4096;
 const MAGIC: &[u8; 8] = b"pgfohead";
 const VERSION: u16 = 1;
-/// Magic, version, generation, incarnation, origin, seq, hash.
-const BODY_BYTES: usize = 8 + 2 + 8 + 8 + 8 + 8 + Hash::BYTES;
-const SLOT_BYTES: usize = BODY_BYTES + Hash::BYTES;
 
 /// The contents of the head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,37 +114,13 @@ impl HeadFile {
 }
 
 fn encode(head: &Head, generation: u64) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(SLOT_BYTES);
-    bytes.extend_from_slice(MAGIC);
-    bytes.extend_from_slice(&VERSION.to_le_bytes());
-    for number in [generation, head.incarnation.0, head.origin.0, head.last.0] {
-        bytes.extend_from_slice(&number.to_le_bytes());
-    }
-    bytes.extend_from_slice(&head.hash.0);
-    let check = digest(&[&bytes]);
-    bytes.extend_from_slice(&check.0);
-    bytes
+    stamp::encode(*MAGIC, VERSION, [generation, head.incarnation.0, head.origin.0, head.last.0], head.hash)
 }
 
 fn decode(bytes: &[u8; SLOT_BYTES]) -> Option<(Head, u64)> {
-    let (body, check) = bytes.split_at(BODY_BYTES);
-    if digest(&[body]).0 != check || &body[..8] != MAGIC || body[8..10] != VERSION.to_le_bytes() {
-        return None;
-    }
-    let number = |index: usize| {
-        let mut buffer = [0; 8];
-        buffer.copy_from_slice(&body[10 + 8 * index..18 + 8 * index]);
-        u64::from_le_bytes(buffer)
-    };
-    let mut hash = [0; Hash::BYTES];
-    hash.copy_from_slice(&body[42..]);
-    let head = Head {
-        incarnation: Incarnation(number(1)),
-        origin: Incarnation(number(2)),
-        last: Seq(number(3)),
-        hash: Hash(hash),
-    };
-    Some((head, number(0)))
+    let (version, [generation, incarnation, origin, last], hash) = stamp::decode(*MAGIC, bytes)?;
+    let (incarnation, origin) = (Incarnation(incarnation), Incarnation(origin));
+    (version == VERSION).then_some((Head { incarnation, origin, last: Seq(last), hash }, generation))
 }
 
 #[cfg(test)]

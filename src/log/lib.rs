@@ -24,6 +24,7 @@ pub mod retention;
 mod segments;
 mod shared;
 mod source;
+mod stamp;
 mod stand_in;
 mod store;
 mod upkeep;

@@ -1,8 +1,9 @@
 //! Determines which services systemd starts at boot, and makes PostgreSQL's unit one of them.
 
 use super::service::Service;
-use super::starters::{self, DEBIAN_CLUSTERS};
+use super::starters;
 use super::{files, systemd};
+use pgfo_postgres::format::files::DEBIAN_CLUSTERS;
 use pgfo_system::limited;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

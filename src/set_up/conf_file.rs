@@ -8,8 +8,7 @@ use pgfo_system::limited;
 use pgfo_system::raw_text;
 use std::path::{Path, PathBuf};
 
-/// The file that `ALTER SYSTEM` writes. PostgreSQL reads it last.
-pub const AUTO_CONF: &str = "postgresql.auto.conf";
+pub use pgfo_postgres::format::files::AUTO_CONF;
 
 /// A line that sets a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]

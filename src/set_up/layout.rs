@@ -7,6 +7,7 @@ use super::service::same_file;
 use super::{no_archive, starters, systemd};
 use anyhow::Context as _;
 use pgfo_postgres::format::control_data::field;
+use pgfo_postgres::format::files::DEBIAN_CLUSTERS;
 use pgfo_postgres::{Version, program_major};
 use pgfo_system::links;
 use pgfo_system::program::{Limit, Run as _};
@@ -15,7 +16,6 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const DEBIAN_CLUSTERS: &str = "/etc/postgresql";
 const CREATE_CLUSTER: &str = "/usr/bin/pg_createcluster";
 /// PostgreSQL assigns this OID to the first object that is created after `initdb`.
 const FIRST_USER_OID: u64 = 16384;

@@ -6,6 +6,7 @@ use super::files::{Owner, USER};
 use super::service::{self, Service, file_name, same_file};
 use super::systemd;
 use anyhow::Context as _;
+use pgfo_postgres::format::files::DEBIAN_CLUSTERS;
 use pgfo_postgres::{STARTED_BY_PGFO, unit_of};
 use pgfo_system::os::is_gone;
 use pgfo_system::proc;
@@ -14,8 +15,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// On Debian, this directory has one subdirectory `VERSION/CLUSTER` for each instance of `postgresql@.service`.
-pub const DEBIAN_CLUSTERS: &str = "/etc/postgresql";
 /// The directory of the administrator's units.
 pub const UNITS: &str = "/etc/systemd/system";
 /// The name of the unit that pgfo writes for an instance without one.

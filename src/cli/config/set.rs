@@ -2,6 +2,7 @@
 //! change.
 
 use crate::call::{call, concurrently};
+use crate::difference::printable;
 use crate::pause::operator;
 use crate::report::Report;
 use crate::{load, member};
@@ -231,11 +232,6 @@ fn exit(answers: &[Answer]) -> Exit {
         }
         _ => Exit::Ok,
     }
-}
-
-/// Values and the names of roles come from outside, and must not control the terminal.
-fn printable(text: &str) -> String {
-    text.replace(char::is_control, " ")
 }
 
 fn effect(setting: &SettingReport, dry_run: bool) -> String {

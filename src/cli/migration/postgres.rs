@@ -5,6 +5,7 @@ use crate::wait::{Progress, poll};
 use anyhow::Context as _;
 use pgfo_config::Config;
 use pgfo_host::exit::Refusal;
+use pgfo_postgres::format::values::RECOVERY_TARGETS;
 use pgfo_postgres::format::values::literal;
 use pgfo_postgres::rejoin::slot_name;
 use pgfo_postgres::{ConnInfo, SyncMarker, VERIFYING, valid_slot_name};
@@ -16,17 +17,6 @@ use pgfo_set_up::sources::Source;
 use pgfo_set_up::{files, own_settings, transfer};
 
 pub(super) const STANDBY_NAMES: &str = "synchronous_standby_names";
-/// The settings that Patroni writes for a standby. pgfo keeps its own in `postgresql.auto.conf`.
-const OF_STANDBY: [&str; 8] = [
-    "primary_conninfo",
-    "primary_slot_name",
-    "recovery_target",
-    "recovery_target_lsn",
-    "recovery_target_name",
-    "recovery_target_time",
-    "recovery_target_timeline",
-    "recovery_target_xid",
-];
 /// Each setting of the command line, with the file that has it, and whether that file's value differs.
 const ON_COMMAND_LINE: &str = "SELECT name, current_setting(name), f.sourcefile, f.error IS NOT NULL FROM pg_settings s LEFT JOIN LATERAL \
  (SELECT sourcefile, error FROM pg_file_settings WHERE lower(name) = lower(s.name) ORDER BY seqno DESC LIMIT 1) f ON true WHERE source = 'command line'";
@@ -177,7 +167,9 @@ impl Former {
             "ALTER SYSTEM SET primary_conninfo = {conninfo}; ALTER SYSTEM SET primary_slot_name = {slot}; SELECT pg_reload_conf()"
         ))?;
         if self.manager() != Manager::Repmgr {
-            own_settings::delete(&server.config_file, &OF_STANDBY)?;
+            // Patroni writes these settings for a standby. pgfo keeps its own in `postgresql.auto.conf`.
+            let names = [&["primary_conninfo", "primary_slot_name"][..], &RECOVERY_TARGETS].concat();
+            own_settings::delete(&server.config_file, &names)?;
             instance.ask("SELECT pg_reload_conf()")?;
         }
         poll(READY_WITHIN, || {

@@ -8,6 +8,7 @@ use super::settings;
 use super::supervisor::{LOG_PIPE, Supervisor, UNFINISHED};
 use anyhow::Context as _;
 use pgfo_host::exit::Refusal;
+use pgfo_host::http_lock::is_contended;
 use pgfo_postgres::{Postmaster, SUPERVISOR_SETTINGS};
 use pgfo_set_up::files::{self, Owner};
 use pgfo_system::finding::Check;
@@ -16,7 +17,7 @@ use pgfo_system::proc;
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{Pid, Signal, getpid, kill_process};
-use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -48,14 +49,14 @@ impl Volume {
         };
         let locked = Self { _supervisor: open("supervisor.lock")?, users: open("volume.lock")? };
         let failed = || format!("could not lock {volume}");
-        if !is_taken(&locked._supervisor).with_context(failed)? {
+        if is_contended(locked._supervisor.try_lock()).with_context(failed)? {
             note(format!(
                 "another supervisor uses {volume}: waiting until it stops; each member needs a volume of its own"
             ));
             locked._supervisor.lock().with_context(failed)?;
         }
         let mut is_noted = false;
-        while !is_taken(&locked.users).with_context(failed)? {
+        while is_contended(locked.users.try_lock()).with_context(failed)? {
             if !std::mem::replace(&mut is_noted, true) {
                 note(format!(
                     "processes of an earlier supervisor still use {volume}: ending them, or waiting until they end"
@@ -104,14 +105,6 @@ impl Volume {
                 .with_context(|| format!("could not kill process {pid}"))?;
         }
         Ok(())
-    }
-}
-
-fn is_taken(lock: &File) -> io::Result<bool> {
-    match lock.try_lock() {
-        Ok(()) => Ok(true),
-        Err(TryLockError::WouldBlock) => Ok(false),
-        Err(TryLockError::Error(why)) => Err(why),
     }
 }
 

@@ -115,7 +115,7 @@ fn managed_in_quorum_mode(change: &SettingChange, postgres: &Postgres) -> Option
 fn too_few_senders(change: &SettingChange, config: &Config) -> Option<String> {
     let senders: usize =
         change.value.as_ref().filter(|_| change.name == "max_wal_senders")?.trim().parse().ok()?;
-    let with_data = config.membership.members().iter().filter(|m| !m.removed && m.conninfo.is_some()).count();
+    let with_data = config.membership.data_members().count();
     // The one that remains is for a base backup, and for the readiness checks.
     (senders < with_data).then(|| {
         format!(

@@ -240,8 +240,7 @@ impl Credentials {
     /// K5: returns the members from which a password is accepted. A witness could pass on one of its own choice.
     fn connected_data_members(&self) -> Vec<MemberId> {
         let config = self.parts.config.borrow();
-        let data =
-            config.membership.iter().filter(|(_, member)| !member.removed && member.conninfo.is_some());
+        let data = config.membership.data_members();
         data.map(|(id, _)| id)
             .filter(|id| *id != config.me() && self.parts.peers.says(*id, |_| true))
             .collect()

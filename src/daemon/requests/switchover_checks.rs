@@ -5,7 +5,8 @@ use super::exclusion::Standbys;
 use pgfo_api::exclusion::STRICT_REMEDY;
 use pgfo_api::switchover::{Check, UNLOGGED_CHECK, VOTES_CHECK};
 use pgfo_core::{MemberView, Nanos};
-use pgfo_events::{Ability, MemberId, NoSwitchover, Refusal, SyncObstacle};
+use pgfo_events::{MemberId, NoSwitchover, Refusal, SyncObstacle};
+use pgfo_operator::members::ability;
 use pgfo_postgres::{BEHIND_BYTES_MAX, Primary, Prospects, REPLAY_QUICK, ReplayProgress, Unlogged};
 use pgfo_story::{grouped, no_switchover, refusal};
 use std::time::Duration;
@@ -246,14 +247,6 @@ impl Seen<'_> {
             }
         }
         Check::fine("settings", format!("no standby-critical setting is lower than on {to}"))
-    }
-}
-
-fn ability(view: &MemberView, member: MemberId) -> Option<Ability> {
-    if member == view.me() {
-        Some(view.ability())
-    } else {
-        view.heartbeat(member).map(|heartbeat| heartbeat.able)
     }
 }
 

@@ -119,7 +119,7 @@ impl Task for MemberSlots {
         let config = context.config.borrow().clone();
         let me = config.me();
         let mut former: Vec<String> = state.saved.names.keys().cloned().collect();
-        former.retain(|name| data_members(&config).all(|(_, m)| m.name != *name));
+        former.retain(|name| config.membership.data_members().all(|(_, m)| m.name != *name));
         for member in former {
             state.saved.forget(&member);
         }
@@ -255,7 +255,9 @@ impl State {
             };
             needs.extend(permanent.iter().map(|name| (name.clone(), need(name))));
         }
-        let mut others: Vec<_> = data_members(config)
+        let mut others: Vec<_> = config
+            .membership
+            .data_members()
             .filter(|(id, _)| *id != config.me() && !self.saved.names.is_empty())
             .collect();
         // The primary does not use its `primary_slot_name`, so a standby with the same name takes precedence.
@@ -297,7 +299,7 @@ impl State {
         let due: Vec<_> = {
             let (config, view) = (context.config.borrow(), context.view.borrow());
             // A member that is added again is asked again.
-            self.read_at.retain(|id, _| data_members(&config).any(|(member, _)| member == *id));
+            self.read_at.retain(|id, _| config.membership.data_members().any(|(member, _)| member == *id));
             let due = |(id, member): (MemberId, &Member)| {
                 let loaded = view.readiness_of(id).map(|readiness| readiness.loaded);
                 let is_due = self.read_at.get(&id).is_none_or(|(read, retry_at)| {
@@ -305,7 +307,7 @@ impl State {
                 });
                 is_due.then(|| (id, member.name.clone(), loaded))
             };
-            data_members(&config).filter_map(due).collect()
+            config.membership.data_members().filter_map(due).collect()
         };
         for (id, member, loaded) in due {
             // The readiness checks report a member that cannot be queried.
@@ -359,10 +361,6 @@ fn settled_winner(view: &MemberView) -> Option<Announcement> {
     });
     let has_primary = pgfo_core::instances::is_primary(view, winner.primary);
     (runs && has_primary && !is_frozen && !view.is_unidentified()).then_some(*winner)
-}
-
-fn data_members(config: &Config) -> impl Iterator<Item = (MemberId, &Member)> {
-    config.membership.iter().filter(|(_, member)| !member.removed && member.conninfo.is_some())
 }
 
 /// Returns the name that `pgfo join` gives to a member's slot.

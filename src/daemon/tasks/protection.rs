@@ -115,7 +115,7 @@ impl ProtectionTask {
         let has_had_tls = |(id, it): (MemberId, &Member)| {
             (id == config.me() || Some(id) == primary) && config.membership.protected.bound.contains(&it.name)
         };
-        let (is_usual, edits) = (data_members(config).any(has_had_tls), self.edits.clone());
+        let (is_usual, edits) = (config.membership.data_members().any(has_had_tls), self.edits.clone());
         let settling = blocking(move || -> anyhow::Result<_> {
             let data = &postgres.data_directory;
             keep_certificate(&log, &me)?;
@@ -240,8 +240,9 @@ impl ProtectionTask {
         };
         // Another name, a proxy or a list of hosts stands for the primary.
         let primary = context.view.borrow().primary().filter(|it| *it != config.me() && !before.is_empty());
-        let primary = data_members(config).find(|it| Some(it.0) == primary).map(|it| it.1);
-        let Some(upstream) = data_members(config).map(|(_, it)| it).find(leads_there).or(primary) else {
+        let primary = config.membership.data_members().find(|it| Some(it.0) == primary).map(|it| it.1);
+        let Some(upstream) = config.membership.data_members().map(|(_, it)| it).find(leads_there).or(primary)
+        else {
             return Ok(None);
         };
         let binds = config.membership.protected.bound.contains(&upstream.name)
@@ -313,20 +314,24 @@ impl Task for ProtectionTask {
             self.keep_ssl(context, &config, postgres).await?;
         }
         let mut now = Protected::default();
-        for member in data_members(&config) {
+        for member in config.membership.data_members() {
             if self.demands(context, &config, member).await {
                 now.bound.insert(member.1.name.clone());
             }
         }
         let is_doubtful = now != *before || is_refused(context, &config);
-        for member in data_members(&config)
+        for member in config
+            .membership
+            .data_members()
             .filter(|it| is_doubtful && !now.bound.is_empty() && !now.bound.contains(&it.1.name))
         {
             if self.lacks_scram(&config, member).await {
                 now.without_scram.insert(member.1.name.clone());
             }
         }
-        self.is_complete = data_members(&config)
+        self.is_complete = config
+            .membership
+            .data_members()
             .all(|(_, it)| now.bound.contains(&it.name) || self.refused.contains_key(&it.name));
         if now != *before {
             info!(context.logger, "logins now demand TLS and channel binding of these members";
@@ -357,10 +362,6 @@ fn unprotected(why: &str, remedy: &str) -> Finding {
         format!("the members cannot demand TLS and channel binding of this PostgreSQL: {why}"),
         remedy,
     )
-}
-
-fn data_members(config: &Config) -> impl Iterator<Item = (MemberId, &Member)> {
-    config.membership.iter().filter(|(_, it)| !it.removed && it.conninfo.is_some())
 }
 
 /// Returns this member's login to `member` with exactly this protection, unless the operator has chosen another.

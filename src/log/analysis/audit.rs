@@ -442,7 +442,7 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
         self.audit.decisions_checked += decisions;
         if let Err(panic) = checked {
             let (seq, cause) = (batch[0].seq, batch[0].seq);
-            let derived = Some(format!("a role panicked: {}", panic_text(panic.as_ref())));
+            let derived = Some(format!("a role panicked: {}", pgfo_core::panic_message(panic.as_ref())));
             let recorded = Some("no role failure".to_owned());
             self.found.clear();
             self.audit.derived_until = Some(seq);
@@ -543,9 +543,4 @@ fn add(total: &mut Folded, more: Folded) {
     total.probes += more.probes;
     total.steps += more.steps;
     total.repeats += more.repeats;
-}
-
-fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().map(|s| (*s).to_owned());
-    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "no message".to_owned())
 }

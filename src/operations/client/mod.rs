@@ -76,8 +76,7 @@ pub fn members(config: &Config) -> Result<Members, ClientError> {
 
 /// Returns the data members that have not been removed.
 pub fn data_members(config: &Config) -> Vec<&str> {
-    let members = config.membership.members().iter().filter(|it| !it.removed && it.conninfo.is_some());
-    members.map(|member| member.name.as_str()).collect()
+    config.membership.data_members().map(|(_, member)| member.name.as_str()).collect()
 }
 
 /// K5: refuses a command that changes the members, the credentials or the settings on a witness. The other members would refuse it.

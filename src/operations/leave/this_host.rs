@@ -10,7 +10,7 @@ use pgfo_config::{
     Config, Moves, Overrides, Placement, Postgres, Unit, copy_members, keep_members, last_valid_places,
     read_members,
 };
-use pgfo_host::credential_files::{KEYS, PASSWORD, acceptance_file, places};
+use pgfo_host::credential_files::{KEYS, PASSWORD, acceptance_file};
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_host::http_lock::HttpLock;
 use pgfo_host::unit;
@@ -255,7 +255,7 @@ fn forget(config: &Config) -> anyhow::Result<()> {
         .store(log)
         .context("could not remove the names of the protected members")?;
     Overrides::default().store(log).context("could not remove the overrides")?;
-    let state = [KEYS, PASSWORD].into_iter().flat_map(|name| places(log, name));
+    let state = [KEYS, PASSWORD].into_iter().flat_map(|name| pgfo_config::places_near_log(log, name));
     let of_config = last_valid_places(file).into_iter().chain([acceptance_file(file)]);
     state.chain(of_config).try_for_each(|path| files::remove(&path))?;
     if let Some(data) = config.postgres.as_ref().map(|it| &it.data_directory) {

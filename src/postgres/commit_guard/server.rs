@@ -5,6 +5,7 @@ use crate::connection::link::{Link, LinkError};
 use crate::format::values::literal;
 use crate::format::version::{MAJOR_MAX, MAJOR_MIN};
 use crate::included::is_included;
+use crate::inventory::text;
 use pgfo_system::raw_text;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -53,10 +54,6 @@ pub struct Server {
     pub movable: Option<String>,
     /// Whether a later line overrides a setting of pgfo's included files.
     pub is_overridden: bool,
-}
-
-fn text<'a>(row: &'a BTreeMap<String, String>, column: &str) -> &'a str {
-    row.get(column).map_or("", String::as_str)
 }
 
 impl State {

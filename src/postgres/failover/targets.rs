@@ -4,6 +4,7 @@
 
 use crate::connection::outcome::Outcome;
 use crate::connection::sql;
+use crate::format::values::RECOVERY_TARGETS;
 use crate::session::statements::RECOVERY_TARGET;
 use crate::session::{Session, alter_reset, alter_set};
 use tokio::time::Instant;
@@ -14,13 +15,6 @@ const FIXED: &str = "\
 SELECT CASE WHEN pg_is_in_recovery() AND current_setting('recovery_target_timeline') <> 'latest' \
  THEN 'recovery_target_timeline = ' || quote_literal(current_setting('recovery_target_timeline')) END AS fixed, \
  EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming') AS streams";
-const TARGETS: [&str; 5] = [
-    "recovery_target",
-    "recovery_target_lsn",
-    "recovery_target_name",
-    "recovery_target_time",
-    "recovery_target_xid",
-];
 const TIMELINE: &str = "recovery_target_timeline";
 
 /// The targets that the next start would read. The last line for each name takes effect.
@@ -42,7 +36,8 @@ impl Session {
     async fn target_in_effect(&mut self, deadline: Instant) -> Outcome<(bool, Option<String>)> {
         self.open(deadline).await?;
         if let Some(standby) = &self.sessionless {
-            let mut targets = TARGETS.into_iter().zip(standby.values(TARGETS, deadline).await?);
+            let [names @ .., _timeline] = RECOVERY_TARGETS;
+            let mut targets = names.into_iter().zip(standby.values(names, deadline).await?);
             return Ok((
                 true,
                 targets.find(|it| !it.1.is_empty()).map(|(name, value)| format!("{name} = '{value}'")),

@@ -8,6 +8,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+/// The file that `ALTER SYSTEM` and backup restore tools write. PostgreSQL reads it last, so it overrides every other file.
+pub const AUTO_CONF: &str = "postgresql.auto.conf";
+/// Where Debian and Ubuntu keep the configuration, as `VERSION/CLUSTER/postgresql.conf`.
+pub const DEBIAN_CLUSTERS: &str = "/etc/postgresql";
 /// PostgreSQL's limit for nested includes.
 pub const DEPTH_MAX: usize = 10;
 

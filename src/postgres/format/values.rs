@@ -1,6 +1,16 @@
 //! Reads and writes the values of settings by PostgreSQL's rules. Each value has one canonical spelling, so that `1024MB` in a
 //! file equals `131072` pages in `pg_settings`.
 
+/// The settings that end recovery at some point, or keep it on one timeline.
+pub const RECOVERY_TARGETS: [&str; 6] = [
+    "recovery_target",
+    "recovery_target_lsn",
+    "recovery_target_name",
+    "recovery_target_time",
+    "recovery_target_xid",
+    "recovery_target_timeline",
+];
+
 /// The units of memory and of time, each from the largest to the smallest.
 const UNITS: [&[(&str, f64)]; 2] = [
     &[("TB", 1_099_511_627_776.0), ("GB", 1_073_741_824.0), ("MB", 1_048_576.0), ("kB", 1024.0), ("B", 1.0)],

@@ -2,6 +2,8 @@
 //! sealed PostgreSQL instance would stop replay there, or even end recovery and accept writes (L7, S2). One byte per line is
 //! overwritten in place. That works on a full disk, and a running server sees a valid line both before and after.
 
+use crate::format::files::AUTO_CONF;
+use crate::format::values::RECOVERY_TARGETS;
 use pgfo_system::os::if_there;
 use pgfo_system::raw_text;
 use pgfo_system::restore_command::sealed;
@@ -10,17 +12,6 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// The settings that end recovery at some point, or keep it on one timeline.
-const RECOVERY_TARGETS: [&str; 6] = [
-    "recovery_target",
-    "recovery_target_lsn",
-    "recovery_target_name",
-    "recovery_target_time",
-    "recovery_target_xid",
-    "recovery_target_timeline",
-];
-/// The file that `ALTER SYSTEM` and backup restore tools write. PostgreSQL reads it last, so it overrides every other file.
-const AUTO_CONF: &str = "postgresql.auto.conf";
 /// The file has at most one line per setting, and PostgreSQL has about 400 settings.
 const AUTO_CONF_BYTES_MAX: u64 = 4 * 1024 * 1024;
 

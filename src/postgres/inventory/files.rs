@@ -34,7 +34,7 @@ const COMMANDS: [(&str, bool); 5] = [
     ("recovery_end_command", false),
 ];
 /// The settings that name libraries.
-pub(super) const LIBRARIES: [&str; 5] = [
+pub const LIBRARIES: [&str; 5] = [
     "shared_preload_libraries",
     "session_preload_libraries",
     "local_preload_libraries",

@@ -11,6 +11,7 @@ mod settings;
 mod usage;
 
 pub use commands::missing_program;
+pub use files::LIBRARIES;
 pub use property::{Inventory, Kind, Problem, Property, Value, digest};
 pub use rules::has_rule;
 pub use usage::{Usage, usage};
@@ -187,6 +188,6 @@ impl ServerFacts {
 }
 
 /// Returns a column, or an empty string for NULL.
-fn text<'a>(row: &'a Row, column: &str) -> &'a str {
+pub(crate) fn text<'a>(row: &'a Row, column: &str) -> &'a str {
     row.get(column).map_or("", String::as_str)
 }

@@ -2,13 +2,12 @@
 //! archive in the meantime.
 
 use super::error::{RejoinError, at};
+use crate::format::files::AUTO_CONF;
 use crate::format::values::escaped;
 use crate::guard::{setting, unquoted};
 use pgfo_system::os::if_there;
 use pgfo_system::raw_text;
 use std::path::Path;
-
-const AUTO_CONF: &str = "postgresql.auto.conf";
 
 /// Returns the last value of a setting in the file.
 pub(super) fn get(data_dir: &Path, name: &str) -> Result<Option<String>, RejoinError> {

@@ -1,6 +1,7 @@
 //! Reads and changes the settings of a standby that grants no session. PostgreSQL itself parses every file except
 //! `postgresql.auto.conf`. All calls block.
 
+use crate::format::files::AUTO_CONF;
 use crate::format::setting_change::{SettingChange, auto_conf_after};
 use crate::format::values::boolean;
 use crate::guard::{setting, unquoted};
@@ -15,7 +16,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-const AUTO_CONF: &str = "postgresql.auto.conf";
 const DELAY: &str = "recovery_min_apply_delay";
 /// Each value of the other files costs a run of `postgres -C`, so it is remembered for this long.
 const REMEMBERED_MAX: Duration = Duration::from_secs(10);

@@ -9,6 +9,7 @@
 use super::errors::{start_error, without_content};
 use super::options::StartOptions;
 use crate::format::control_data::{STANDBY_MINIMUMS, field};
+use crate::format::files::AUTO_CONF;
 use crate::format::setting_change::{SettingChange, auto_conf_after};
 use crate::format::version::data_major;
 use crate::format::version_table::{Feature, Version};
@@ -33,7 +34,6 @@ pub const START_CHECK_MAX: Duration = Duration::from_secs(20);
 const RELEASE_MAX: Duration = Duration::from_secs(1);
 /// The postmaster logs this once it has accepted all of its configuration and its startup process has found no WAL.
 pub(crate) const REACHED_RECOVERY: &str = "startup process";
-const AUTO_CONF: &str = "postgresql.auto.conf";
 
 /// The offsets of a replication slot's database and persistency in its state file (`ReplicationSlotOnDisk`).
 const SLOT_DATABASE: std::ops::Range<usize> = 80..84;

@@ -5,6 +5,7 @@
 //! the primary. All calls block.
 
 use super::check::lowered_limits;
+use crate::format::files::AUTO_CONF;
 use crate::guard::seal::SEAL_FILE;
 use crate::processes::process::Postmaster;
 use pgfo_system::limited;
@@ -17,8 +18,6 @@ use std::path::Path;
 
 /// The file in the data directory in which a supervisor keeps the settings of its last start.
 pub const SUPERVISOR_SETTINGS: &str = "pgfo.supervisor.conf";
-/// Overrides the other files.
-const AUTO_CONF: &str = "postgresql.auto.conf";
 /// Ends each line that holds a limit.
 const MARK: &[u8] = b" # only for this start\n";
 

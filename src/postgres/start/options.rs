@@ -3,6 +3,7 @@
 
 use crate::command::{CommandEnd, run_command};
 use crate::format::expand::shell_quote;
+use crate::format::files::DEBIAN_CLUSTERS;
 use pgfo_system::os::if_there;
 use std::ffi::OsString;
 use std::io;
@@ -11,8 +12,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Where Debian and Ubuntu keep the configuration, as `VERSION/CLUSTER/postgresql.conf`.
-const DEBIAN: &str = "/etc/postgresql";
 /// The timeout for `postgres -C`, which only reads a few files.
 const ASK_MAX: Duration = Duration::from_secs(5);
 /// The options of the last start that are kept: the file locations, and the settings that a standby needs at least as high as
@@ -87,7 +86,7 @@ pub struct StartOptions {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoConfigFile {
     #[error(
-    "{}/postgresql.conf does not exist, and neither postmaster.opts nor {DEBIAN} names a configuration file for this \
+    "{}/postgresql.conf does not exist, and neither postmaster.opts nor {DEBIAN_CLUSTERS} names a configuration file for this \
      data directory: set start_command in [postgres], such as \"sudo systemctl start postgresql\"",
     data_dir.display()
 )]
@@ -116,8 +115,8 @@ impl StartOptions {
         }
         // While the data is being copied or rewound, it is in another directory, and so is its version file.
         let versions = match pgfo_system::limited::read_to_string(data_dir.join("PG_VERSION")) {
-            Ok(version) => vec![Path::new(DEBIAN).join(version.trim())],
-            Err(_) => entries(Path::new(DEBIAN)),
+            Ok(version) => vec![Path::new(DEBIAN_CLUSTERS).join(version.trim())],
+            Err(_) => entries(Path::new(DEBIAN_CLUSTERS)),
         };
         let instances = versions.iter().flat_map(|version| entries(version));
         let mut files: Vec<_> = instances.map(|instance| instance.join("postgresql.conf")).collect();
@@ -173,7 +172,7 @@ impl StartOptions {
 
     /// Returns the name of Debian's unit for this instance, if its configuration is in Debian's location.
     pub fn debian_unit(&self) -> Option<String> {
-        let directory = self.config_file.as_ref()?.parent()?.strip_prefix(DEBIAN).ok()?;
+        let directory = self.config_file.as_ref()?.parent()?.strip_prefix(DEBIAN_CLUSTERS).ok()?;
         let mut parts = directory.iter().filter_map(|part| part.to_str());
         let (version, cluster) = (parts.next()?, parts.next()?);
         Some(format!("postgresql@{version}-{cluster}"))

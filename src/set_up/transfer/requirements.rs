@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use pgfo_postgres::format::auth_file::{Rule, unquoted};
 use pgfo_postgres::format::shell::simple_commands;
 use pgfo_postgres::format::values::{boolean, list};
+use pgfo_postgres::inventory::LIBRARIES;
 use pgfo_postgres::start_error;
 use pgfo_system::proc;
 use pgfo_system::program::{Limit, Run as _};
@@ -15,13 +16,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const LIBRARIES: [&str; 5] = [
-    "shared_preload_libraries",
-    "session_preload_libraries",
-    "local_preload_libraries",
-    "archive_library",
-    "oauth_validator_libraries",
-];
 const TLS_FILES: [(&str, &str); 6] = [
     ("ssl_cert_file", "server.crt"),
     ("ssl_key_file", "server.key"),
