@@ -74,8 +74,7 @@ pub fn run(args: &AcknowledgeArgs) -> anyhow::Result<Exit> {
 }
 
 fn acknowledge_archive(args: &AcknowledgeArgs, config: &Config) -> anyhow::Result<Exit> {
-    let members = config.membership.members().iter().filter(|it| !it.removed && it.conninfo.is_some());
-    let names: Vec<&str> = members.map(|member| member.name.as_str()).collect();
+    let names = pgfo_operations::client::data_members(config);
     let replies = match call_all(config, &names, &AcknowledgeArchive { dry_run: args.dry_run }, TIMEOUT) {
         Ok(replies) => replies,
         Err(refusal) => return Ok(refusal.report()),

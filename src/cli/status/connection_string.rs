@@ -49,9 +49,8 @@ fn libpq_parameters(lease_ms: u64, stall_ms: u64, format: Format) -> Vec<String>
 /// Prints the connection string in one format, or with `json` in all of them.
 pub(super) fn print(config: &Config, format: Format, json: bool, out: &mut impl Write) -> anyhow::Result<()> {
     let mut hosts: Vec<PeerAddress> = servers::of(config)?.into_iter().map(|server| server.address).collect();
-    let data_members = config.membership.members().iter().filter(|it| !it.removed && it.conninfo.is_some());
-    let ips: BTreeSet<String> =
-        data_members.filter_map(|it| Some(config.vip_of(&it.name)?.ip.to_string())).collect();
+    let vips = config.membership.data_members().filter_map(|(_, it)| config.vip_of(&it.name));
+    let ips: BTreeSet<String> = vips.map(|vip| vip.ip.to_string()).collect();
     // The members remain in the list, so that clients also connect while no member holds an address.
     let ports: BTreeSet<u16> = hosts.iter().map(PeerAddress::port).collect();
     hosts.splice(..0, ips.iter().flat_map(|ip| ports.iter().filter_map(|port| servers::address(ip, *port))));

@@ -240,10 +240,8 @@ impl Credentials {
     /// K5: returns the members from which a password is accepted. A witness could pass on one of its own choice.
     fn connected_data_members(&self) -> Vec<MemberId> {
         let config = self.parts.config.borrow();
-        let data = config.membership.data_members();
-        data.map(|(id, _)| id)
-            .filter(|id| *id != config.me() && self.parts.peers.says(*id, |_| true))
-            .collect()
+        let data = config.membership.data_members().map(|(id, _)| id);
+        data.filter(|id| *id != config.me() && self.parts.peers.says(*id, |_| true)).collect()
     }
 
     /// Fetches a newer password, and continues an interrupted change. Returns whether nothing is left to do.

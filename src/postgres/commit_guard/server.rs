@@ -2,10 +2,10 @@
 
 use super::{PRELOAD, is_listed};
 use crate::connection::link::{Link, LinkError};
+use crate::connection::sql::cell;
 use crate::format::values::literal;
 use crate::format::version::{MAJOR_MAX, MAJOR_MIN};
 use crate::included::is_included;
-use crate::inventory::text;
 use pgfo_system::raw_text;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -59,7 +59,7 @@ pub struct Server {
 impl State {
     pub async fn read(link: &Link, deadline: Instant) -> Result<Self, LinkError> {
         let mut row = link.table(STATE, deadline).await?.pop().unwrap_or_default();
-        Ok(Self { loaded: text(&row, "loaded").to_owned(), resets: row.remove("resets") })
+        Ok(Self { loaded: cell(&row, "loaded").to_owned(), resets: row.remove("resets") })
     }
 }
 
@@ -68,36 +68,36 @@ impl Server {
         let row = link.table(SERVER, deadline).await?.pop();
         let row = row.ok_or_else(|| LinkError::unusable("pgfo's role lacks pg_monitor"))?;
         let lines = link.table(IN_FILES, deadline).await?;
-        if !lines.iter().any(|line| text(line, "applied") == "t") {
+        if !lines.iter().any(|line| cell(line, "applied") == "t") {
             return Err(LinkError::unusable("PostgreSQL rejects a line of its configuration"));
         }
         let (altered, lines): (Vec<_>, Vec<_>) =
-            lines.iter().partition(|line| text(line, "sourcefile").ends_with("/postgresql.auto.conf"));
-        let is_pgfos = |line: &BTreeMap<_, _>| is_included(text(line, "sourcefile"));
+            lines.iter().partition(|line| cell(line, "sourcefile").ends_with("/postgresql.auto.conf"));
+        let is_pgfos = |line: &BTreeMap<_, _>| is_included(cell(line, "sourcefile"));
         let operators = |lines: &[&BTreeMap<_, _>]| {
-            let last = lines.iter().rfind(|line| text(line, "name") == PRELOAD && !is_pgfos(line));
-            last.map(|line| text(line, "setting").to_owned())
+            let last = lines.iter().rfind(|line| cell(line, "name") == PRELOAD && !is_pgfos(line));
+            last.map(|line| cell(line, "setting").to_owned())
         };
         let is_overridden = lines.iter().filter(|line| is_pgfos(line)).any(|own| {
             lines.iter().rfind(|line| line.get("name") == own.get("name")).is_some_and(|last| !is_pgfos(last))
         });
-        let (major, source) = (text(&row, "major"), text(&row, "source"));
+        let (major, source) = (cell(&row, "major"), cell(&row, "source"));
         let unsupported = match major.parse() {
-            Ok(MAJOR_MIN..=MAJOR_MAX) if text(&row, "assertions") == "off" => None,
+            Ok(MAJOR_MIN..=MAJOR_MAX) if cell(&row, "assertions") == "off" => None,
             Ok(MAJOR_MIN..=MAJOR_MAX) => Some("a build of PostgreSQL with assertions".to_owned()),
             _ => Some(format!("PostgreSQL {major}")),
         };
         let altered = operators(&altered);
         Ok(Self {
-            config_file: raw_text::os_string(text(&row, "config_file")).into(),
-            is_superuser: text(&row, "superuser") == "on",
+            config_file: raw_text::os_string(cell(&row, "config_file")).into(),
+            is_superuser: cell(&row, "superuser") == "on",
             unsupported,
             is_fixed: source == "command line",
-            preloads: is_listed(text(&row, "setting"))
+            preloads: is_listed(cell(&row, "setting"))
                 || !["default", "configuration file", "command line"].contains(&source),
             in_files: operators(&lines).unwrap_or_default(),
             is_altered: altered.is_some(),
-            movable: altered.filter(|list| list == text(&row, "setting") && text(&row, "unchanged") == "t"),
+            movable: altered.filter(|list| list == cell(&row, "setting") && cell(&row, "unchanged") == "t"),
             is_overridden,
         })
     }

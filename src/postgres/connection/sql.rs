@@ -4,6 +4,7 @@ use super::answer::{Answer, PostmasterStart, ReceiverStatus, StartupWait, WalRec
 use crate::format::wal_files::timeline_of_file;
 use pgfo_events::{Lsn, SystemId, Timeline};
 use pgfo_system::raw_text;
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Display;
 use tokio_postgres::Row;
@@ -50,6 +51,11 @@ impl FromSql<'_> for Text {
     fn accepts(of: &Type) -> bool {
         <&str as FromSql>::accepts(of)
     }
+}
+
+/// Returns a column of a row that the simple query protocol has returned, or an empty string for NULL.
+pub(crate) fn cell<'a>(row: &'a BTreeMap<String, String>, column: &str) -> &'a str {
+    row.get(column).map_or("", String::as_str)
 }
 
 /// Returns the text in a column, whatever its bytes are.

@@ -19,6 +19,7 @@ pub use usage::{Usage, usage};
 use super::synchronous::{MANAGED_SETTINGS, SyncMarker};
 use crate::Feature;
 use crate::connection::link::{Connector, LinkError};
+use crate::connection::sql::cell;
 use crate::start::options::{MAY_READ_OPTIONS, READ_OPTIONS, has_no_settings};
 use rules::LoadedRules;
 use settings::Settings;
@@ -98,7 +99,7 @@ impl ServerFacts {
         link.rows("SET default_transaction_isolation = 'read committed'; COMMIT", deadline).await?;
         link.rows(crate::connection::link::NO_TIMEOUTS, deadline).await?;
         let server = link.table(SERVER, deadline).await?.pop().unwrap_or_default();
-        let may = |column| text(&server, column) == "t";
+        let may = |column| cell(&server, column) == "t";
         if !may("reads_settings") {
             return Err(InventoryError::Privileges);
         }
@@ -112,10 +113,10 @@ impl ServerFacts {
             sources.filter(|it| *it == "command line").for_each(|it| "configuration file".clone_into(it));
         }
         let in_files = link.table(IN_FILES, deadline).await?;
-        let own = in_files.iter().filter(|row| text(row, "sourcefile").ends_with(crate::SSL_FILE));
+        let own = in_files.iter().filter(|row| cell(row, "sourcefile").ends_with(crate::SSL_FILE));
         Ok(Self {
             settings: Settings::new(&running, &in_files),
-            own_ssl: own.map(|row| text(row, "name").to_owned()).collect(),
+            own_ssl: own.map(|row| cell(row, "name").to_owned()).collect(),
             extensions: link.table(EXTENSIONS, deadline).await?,
             library_directory: value_if(may("reads_build"), LIBRARY_DIRECTORY).await?,
             invalid_rule: value_if(may("reads_rules"), INVALID_RULE).await?,
@@ -132,7 +133,7 @@ impl ServerFacts {
         members: &[String],
         memory: &mut RuleMemory,
     ) -> Result<Inventory, InventoryError> {
-        let number = |column| text(&self.server, column).parse::<u64>().unwrap_or_default();
+        let number = |column| cell(&self.server, column).parse::<u64>().unwrap_or_default();
         let version = format!("{}.{}", number("version") / 10_000, number("version") % 10_000);
         let mut inventory = Inventory { properties: self.settings.properties(members), problems: Vec::new() };
         let properties = &mut inventory.properties;
@@ -146,7 +147,7 @@ impl ServerFacts {
             properties.extend(version.map(|it| Property::new(Kind::Collation, name, Value::plain(it))));
         }
         properties.extend(self.extensions.iter().map(|row| {
-            Property::new(Kind::Extension, text(row, "name"), Value::plain(text(row, "default_version")))
+            Property::new(Kind::Extension, cell(row, "name"), Value::plain(cell(row, "default_version")))
         }));
         properties.extend(files::libraries(&self.settings, bin_dir, self.library_directory.as_deref()));
         properties.extend(files::locales());
@@ -185,9 +186,4 @@ impl ServerFacts {
         }));
         Ok(inventory)
     }
-}
-
-/// Returns a column, or an empty string for NULL.
-pub(crate) fn text<'a>(row: &'a Row, column: &str) -> &'a str {
-    row.get(column).map_or("", String::as_str)
 }

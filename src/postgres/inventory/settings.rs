@@ -3,7 +3,7 @@
 
 use super::observable::is_harmless;
 use super::property::{Kind, Property, Value};
-use super::{Row, text};
+use super::{Row, cell};
 use crate::commit_guard::without_library;
 use crate::format::host_specific::{SettingScope, is_secret_setting};
 use crate::format::values::Type;
@@ -47,37 +47,37 @@ impl Settings {
         // The last line for a setting wins.
         let mut lines: BTreeMap<&str, (&Row, String)> = in_files
             .iter()
-            .filter_map(|row| Some((row.get("name")?.as_str(), (row, operators(text(row, "setting"))?))))
+            .filter_map(|row| Some((row.get("name")?.as_str(), (row, operators(cell(row, "setting"))?))))
             .collect();
         let mut settings = BTreeMap::new();
         for row in running {
-            let (name, source) = (text(row, "name").to_ascii_lowercase(), text(row, "source"));
+            let (name, source) = (cell(row, "name").to_ascii_lowercase(), cell(row, "source"));
             let line = lines.remove(name.as_str());
-            if text(row, "context") == "internal" {
+            if cell(row, "context") == "internal" {
                 continue;
             }
-            let of = Type { name: &name, vartype: text(row, "vartype"), unit: text(row, "unit") };
-            let default = of.canonical(text(row, "boot_val"), "");
-            let seen = operators(text(row, "reset_val")).filter(|_| !MASKING.contains(&source));
+            let of = Type { name: &name, vartype: cell(row, "vartype"), unit: cell(row, "unit") };
+            let default = of.canonical(cell(row, "boot_val"), "");
+            let seen = operators(cell(row, "reset_val")).filter(|_| !MASKING.contains(&source));
             let seen = seen.map(|value| of.canonical(&value, ""));
             let in_file =
                 line.as_ref().map(|(_, value)| of.canonical(value, seen.as_ref().unwrap_or(&default)));
             let running = seen.or_else(|| in_file.clone()).unwrap_or_else(|| default.clone());
-            let needs_restart = text(row, "context") == "postmaster";
+            let needs_restart = cell(row, "context") == "postmaster";
             // PostgreSQL itself compares a setting that needs a restart, and knows what automatic values stand for.
-            let is_applied = needs_restart && line.is_some_and(|(line, _)| text(line, "applied") == "t");
+            let is_applied = needs_restart && line.is_some_and(|(line, _)| cell(line, "applied") == "t");
             let eventual = match in_file {
                 _ if !is_complete || is_applied || FIXED.contains(&source) => running.clone(),
                 Some(value) => value,
                 None if source == "configuration file" => default.clone(),
                 None => running.clone(),
             };
-            let spelled = if name.contains('.') { name.clone() } else { text(row, "name").to_owned() };
+            let spelled = if name.contains('.') { name.clone() } else { cell(row, "name").to_owned() };
             settings.insert(name, Setting { name: spelled, running, eventual, default, needs_restart });
         }
         for (name, (row, eventual)) in lines.into_iter().filter(|(name, _)| name.contains('.')) {
             let running =
-                if text(row, "masked") == "t" { &eventual } else { text(row, "running") }.to_owned();
+                if cell(row, "masked") == "t" { &eventual } else { cell(row, "running") }.to_owned();
             let (name, default) = (name.to_owned(), String::new());
             settings.insert(name.clone(), Setting { name, running, eventual, default, needs_restart: false });
         }

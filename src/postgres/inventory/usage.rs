@@ -3,7 +3,7 @@
 
 use super::files::{LIBRARIES, locale_name};
 use super::property::Kind;
-use super::{Row, text};
+use super::{Row, cell};
 use crate::connection::link::{Connector, LinkError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -71,10 +71,10 @@ pub async fn usage(connector: &Connector, deadline: Instant) -> Result<Usage, Li
     drop(link);
     let mut usage = Usage::default();
     for database in &databases {
-        let name = text(database, "datname");
+        let name = cell(database, "datname");
         let user = format!("database {name}");
-        let locales = [text(database, "datcollate"), text(database, "datctype")];
-        usage.add_collation(text(database, "provider"), locales, &user);
+        let locales = [cell(database, "datcollate"), cell(database, "datctype")];
+        usage.add_collation(cell(database, "provider"), locales, &user);
         let rows = async {
             let there = Connector::new(connector.conninfo().in_database(name));
             let there = there.map_err(|why| LinkError::unasked(&why.to_string()))?;
@@ -85,16 +85,16 @@ pub async fn usage(connector: &Connector, deadline: Instant) -> Result<Usage, Li
             Vec::new()
         });
         for row in &rows {
-            match text(row, "kind") {
-                "extension" => usage.add(Kind::Extension, text(row, "name"), &user),
-                "library" => usage.add(Kind::Library, text(row, "name"), &user),
-                provider => usage.add_collation(provider, [text(row, "name"), text(row, "ctype")], &user),
+            match cell(row, "kind") {
+                "extension" => usage.add(Kind::Extension, cell(row, "name"), &user),
+                "library" => usage.add(Kind::Library, cell(row, "name"), &user),
+                provider => usage.add_collation(provider, [cell(row, "name"), cell(row, "ctype")], &user),
             }
         }
     }
     for row in &named {
-        for library in text(row, "list").split(',').filter(|library| !library.is_empty()) {
-            usage.add(Kind::Library, library, text(row, "user_"));
+        for library in cell(row, "list").split(',').filter(|library| !library.is_empty()) {
+            usage.add(Kind::Library, library, cell(row, "user_"));
         }
     }
     Ok(usage)

@@ -4,7 +4,7 @@ use super::Pooler;
 use super::console::{Console, Mandate, command};
 use super::error::Trouble;
 use super::state::{Mark, Sight};
-use crate::inventory::text;
+use crate::connection::sql::cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The kernel spreads connections evenly over the processes on a port. So many connections miss a second process once in 65,536
@@ -17,7 +17,7 @@ pub async fn prove(pooler: &Pooler) -> Result<(Console, bool), Trouble> {
     let console = Console::open(&pooler.connector).await?;
     let is_paused = is_paused_as_a_whole(&console).await?;
     let settings = console.show("CONFIG").await?;
-    if settings.iter().any(|row| text(row, "key") == "so_reuseport" && text(row, "value") != "0") {
+    if settings.iter().any(|row| cell(row, "key") == "so_reuseport" && cell(row, "value") != "0") {
         for _ in 0..CONNECTIONS {
             // Each process lists only its own clients, and the first connection is one of them.
             let other = Console::open(&pooler.connector).await?;
@@ -42,8 +42,8 @@ pub async fn is_paused_as_a_whole(console: &Console) -> Result<bool, Trouble> {
 /// Returns the address and port of each connection to the console.
 async fn consoles(console: &Console) -> Result<BTreeSet<(String, String)>, Trouble> {
     let clients = console.show("CLIENTS").await?;
-    let of_console = clients.iter().filter(|row| text(row, "database") == super::CONSOLE);
-    Ok(of_console.map(|row| (text(row, "addr").to_owned(), text(row, "port").to_owned())).collect())
+    let of_console = clients.iter().filter(|row| cell(row, "database") == super::CONSOLE);
+    Ok(of_console.map(|row| (cell(row, "addr").to_owned(), cell(row, "port").to_owned())).collect())
 }
 
 /// What the clients of a pooler are doing.
@@ -62,8 +62,8 @@ impl Activity {
     /// Queries the activity in all databases.
     pub async fn of(console: &Console) -> Result<Self, Trouble> {
         let sum = |rows: &[BTreeMap<String, String>], column: &str| -> u64 {
-            let of_clients = rows.iter().filter(|row| text(row, "database") != super::CONSOLE);
-            of_clients.filter_map(|row| text(row, column).parse::<u64>().ok()).sum()
+            let of_clients = rows.iter().filter(|row| cell(row, "database") != super::CONSOLE);
+            of_clients.filter_map(|row| cell(row, column).parse::<u64>().ok()).sum()
         };
         let (stats, pools) = (console.show("STATS").await?, console.show("POOLS").await?);
         Ok(Self {

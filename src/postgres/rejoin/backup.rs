@@ -156,12 +156,11 @@ fn stream(
     let stall = Stall { max: STALL_MAX + checkpoint.length_max, work: &group_work };
     let mut meter = Meter::new(Step::BaseBackup);
     let env = password.as_deref().map(|password| ("PGPASSWORD", password));
-    let report =
-        tools.run_until(stall, "pg_basebackup", &arguments, env.as_slice(), &mut |_| {}, &mut |bytes| {
-            if let Some(progress) = meter.read(bytes) {
-                on_news(News::Progress(progress));
-            }
-        });
+    let report = tools.run(stall, "pg_basebackup", &arguments, env.as_slice(), &mut |_| {}, &mut |bytes| {
+        if let Some(progress) = meter.read(bytes) {
+            on_news(News::Progress(progress));
+        }
+    });
     succeeded("pg_basebackup", &report)
 }
 

@@ -81,6 +81,7 @@ impl Reading {
             let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
             (reading.read_to, reading.switched) = (stretch.from, false);
             let report = tools.run(
+                super::tools::STALL,
                 "pg_waldump",
                 &arguments,
                 &[("TZ", "UTC")],

@@ -158,7 +158,7 @@ fn pg_ctl(
     env: &[(&str, &str)],
 ) -> Result<CommandReport, RejoinError> {
     let stall = Stall { max: STALL_MAX, work: &|_| recovery_work(data_dir).map_err(io::Error::other) };
-    let report = tools.run_until(stall, "pg_ctl", arguments, env, &mut |_| {}, &mut |_| {});
+    let report = tools.run(stall, "pg_ctl", arguments, env, &mut |_| {}, &mut |_| {});
     if report.end != CommandEnd::TimedOut {
         return Ok(report);
     }

@@ -11,6 +11,8 @@ use tokio::time::Instant;
 
 /// How long a program may make no progress.
 pub(super) const STALL_MAX: Duration = Duration::from_nanos(pgfo_events::rejoin::STUCK_AFTER.0);
+/// The limit for a program whose progress shows in the work of its processes.
+pub(super) const STALL: Stall<'static> = Stall { max: STALL_MAX, work: &group_work };
 /// Timeout for one connection attempt or query.
 pub(super) const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// Timeout for a query that examines every file, and shows no progress. It allows a million files 3 ms each.
@@ -46,18 +48,6 @@ impl Tools {
     /// Runs a program to completion, with untranslated messages and without the server's timeouts.
     pub(super) fn run(
         &self,
-        program: &str,
-        arguments: &[&str],
-        env: &[(&str, &str)],
-        output: &mut dyn FnMut(&[u8]),
-        said: &mut dyn FnMut(&[u8]),
-    ) -> CommandReport {
-        self.run_until(Stall { max: STALL_MAX, work: &group_work }, program, arguments, env, output, said)
-    }
-
-    /// Like [`Self::run`], with another limit on the time without progress.
-    pub(super) fn run_until(
-        &self,
         stall: Stall<'_>,
         program: &str,
         arguments: &[&str],
@@ -68,7 +58,7 @@ impl Tools {
         self.wait(self.running(stall, program, arguments, env, output, said))
     }
 
-    /// Like [`Self::run_until`]. The program is killed if the future is dropped.
+    /// Like [`Self::run`]. The program is killed if the future is dropped.
     pub(super) async fn running(
         &self,
         stall: Stall<'_>,
@@ -100,7 +90,7 @@ impl Tools {
     pub(super) fn text(&self, program: &str, arguments: &[&str]) -> Result<String, RejoinError> {
         let mut text = Vec::new();
         let report =
-            self.run(program, arguments, &[], &mut |bytes| text.extend_from_slice(bytes), &mut |_| {});
+            self.run(STALL, program, arguments, &[], &mut |bytes| text.extend_from_slice(bytes), &mut |_| {});
         succeeded(program, &report)?;
         Ok(pgfo_system::raw_text::decode(&text))
     }
@@ -135,7 +125,7 @@ impl Tools {
         let conninfo = format!("{conninfo} connect_timeout=10 dbname=replication replication=true");
         let env = password.map(|password| ("PGPASSWORD", password));
         let arguments = ["-X", "-w", "-d", conninfo.as_str(), "-c", "IDENTIFY_SYSTEM"];
-        self.run_until(
+        self.run(
             Stall { max: ANSWER_MAX, work: &group_work },
             "psql",
             &arguments,
