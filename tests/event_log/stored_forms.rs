@@ -6,7 +6,8 @@ use pgfo_config::{Config, Overrides, Placement};
 use pgfo_core::Nanos;
 use pgfo_events::{
     Actor, ArchiveAction, ClientAccess, HeartbeatExtensions, HistoryCheck, HistoryFork, HookEnd, HookRun,
-    Lineage, Lsn, MemberId, Observation, Position, Reach, ReachCheck, Term, Timeline,
+    Lineage, Lsn, MemberId, Observation, OperatorRequest, Position, Reach, ReachCheck, RequestId, Term,
+    Timeline,
 };
 use pgfo_host::exit::Exit;
 use pgfo_log::Checkpoint;
@@ -235,4 +236,13 @@ fn the_names_of_the_protected_members_keep_their_form() {
     let stored = r#"{"bound":["node1","node2"],"without_scram":["node3"]}"#;
     let names: pgfo_config::Protected = serde_json::from_str(stored).unwrap();
     assert_eq!(serde_json::to_string(&names).unwrap(), stored);
+}
+
+#[test]
+fn a_request_keeps_the_stored_form_of_its_term() {
+    let command = OperatorRequest::AdoptConfirmed { member: MemberId(1) };
+    let observation = Observation::RequestSubmittedInTerm { id: RequestId(9), command, term: Term(7) };
+    let stored = [63, 9, 2, 1, 7];
+    assert_eq!(bincode::options().serialize(&observation).unwrap(), stored);
+    assert_eq!(bincode::options().deserialize::<Observation>(&stored).unwrap(), observation);
 }
