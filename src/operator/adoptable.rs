@@ -1,6 +1,6 @@
 //! The adoption that keeps the most commits, if no member takes over automatically (V8).
 
-use crate::members::{current, obstacle};
+use crate::members::{current, obstacle, rival_system};
 use crate::{Adoption, Facts, Purpose, awaited, successors};
 use pgfo_core::instances::postgres_of;
 use pgfo_core::{MemberView, Plant, planted};
@@ -111,6 +111,7 @@ fn choice_of(view: &MemberView, member: MemberId) -> Option<Choice> {
     let kept = match why {
         _ if planted(Plant::AdvisesForeignData) => Kept::Foreign,
         Some(Unelectable::FormerData | Unelectable::DataChanged | Unelectable::OtherSystem) => Kept::Foreign,
+        _ if rival_system(view, member).is_some() => Kept::Foreign,
         _ => kept_by(view, member, end),
     };
     let is_sound = matches!(why, None | Some(Unelectable::Manual | Unelectable::PriorityZero))

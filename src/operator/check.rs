@@ -3,8 +3,8 @@
 use crate::adoptable::adoptable;
 use crate::member_change::may_remove;
 use crate::members::{
-    active_locations, current, has_other_data, is_apart, is_diverged, is_unidentified, unidentified_primary,
-    wal_end,
+    active_locations, current, has_other_data, is_apart, is_diverged, is_unidentified, rival_system,
+    unidentified_primary, wal_end,
 };
 use crate::{Action, Adoption, Facts, Gap, NoRejoin, Purpose, Refusal, successors, survivors, switchover};
 use alloc::sync::Arc;
@@ -168,10 +168,7 @@ fn lags_without_logs(view: &MemberView, facts: &Facts, named: MemberId) -> Optio
         return None;
     }
     let standby = |member| postgres_of(view, member).filter(|postgres| postgres.in_recovery == Some(true));
-    let system = standby(named)?.system_id;
-    let known = current(view).filter_map(|member| Some((member, postgres_of(view, member)?.system_id?)));
-    let (same, others): (Vec<_>, Vec<_>) = known.partition(|(_, id)| system.is_none_or(|own| own == *id));
-    if let Some(&(other, _)) = others.first().filter(|_| others.len() >= same.len()) {
+    if let Some(other) = rival_system(view, named) {
         return Some(Refusal::SystemsDiffer { named, other });
     }
     let best = adoptable(view, facts)?.adoption.member;

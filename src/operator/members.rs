@@ -4,6 +4,7 @@ use crate::Facts;
 use alloc::collections::BTreeSet;
 use pgfo_core::MemberView;
 use pgfo_core::instances::{divergence_of, has_diverged, is_primary, past_fork_of, postgres_of};
+use pgfo_events::PostgresState;
 use pgfo_events::prelude::*;
 use pgfo_events::{Lsn, MemberId, Unelectable, Verdict};
 
@@ -41,6 +42,16 @@ pub fn electable(view: &MemberView, member: MemberId) -> Option<Result<(), Unele
 /// Returns why a reachable member would not run for election.
 pub fn obstacle(view: &MemberView, member: MemberId) -> Option<Unelectable> {
     electable(view, member)?.err()
+}
+
+/// E10: returns a member with another system identifier than a standby, if no log knows the cluster's and at least half of the
+/// answering instances have another one.
+pub(crate) fn rival_system(view: &MemberView, standby: MemberId) -> Option<MemberId> {
+    let is_in_doubt = |it: &PostgresState| it.in_recovery == Some(true) && view.announced().is_none();
+    let own = postgres_of(view, standby).filter(is_in_doubt)?.system_id?;
+    let known = current(view).filter_map(|member| Some((member, postgres_of(view, member)?.system_id?)));
+    let (same, others): (Vec<_>, Vec<_>) = known.partition(|(_, id)| *id == own);
+    (others.len() >= same.len()).then_some(others.first()?.0)
 }
 
 /// Returns whether a member can vote, or `None` if it is unreachable.

@@ -5,7 +5,7 @@ use crate::small_disk::SmallDisk;
 use crate::support;
 
 use pgfo_events::Decision;
-use pgfo_lab::testbed::{Client, ClientOptions, Node};
+use pgfo_lab::testbed::{Client, ClientOptions, Node, StopMode};
 use std::process::Command;
 use std::time::Duration;
 use support::{await_primary_above, await_said, finish, finish_but, history, within, writes_for};
@@ -92,23 +92,38 @@ fn after_every_log_is_lost_a_lagging_standby_is_adopted_only_with_consent() {
 /// E10: without a log, only the operator knows which system identifier is the cluster's.
 #[test]
 fn after_every_log_is_lost_a_standby_of_another_cluster_is_not_adopted_by_mistake() {
-    let cluster = support::healthy(support::quick_cluster().data(2).witness(1));
-    let [former, outsider] = ["node1", "node2"].map(|name| cluster.node(name));
+    let cluster = support::healthy(support::quick_cluster().data(3));
+    let [former, outsider, third] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
     former.query("CREATE TABLE kept AS SELECT 1").unwrap();
     for node in cluster.nodes() {
         node.kill_node().unwrap();
         lose_log(node);
     }
     support::replace_with_other_system(&cluster, outsider);
-    cluster.node("witness1").start_daemon().unwrap();
+    // The other cluster is on a later timeline, which would otherwise make it the best choice.
+    outsider.start_postgres().unwrap();
+    outsider.query("SELECT pg_promote()").unwrap();
+    outsider.stop_postgres(StopMode::Fast).unwrap();
     cluster.data_nodes().for_each(support::boot);
-    for (name, key) in [("node1", "replay_lsn"), ("node2", "replay_lsn"), ("witness1", "able")] {
-        support::wait_member(&cluster, (former, name), "known", within(30), |it| !it[key].is_null());
+    for name in ["node1", "node2", "node3"] {
+        support::wait_member(&cluster, (former, name), "placed", within(30), |it| {
+            it["replay_lsn"].is_string()
+        });
     }
-    for command in ["adopt node2", "adopt node1"] {
-        let refusal = support::expect(former, command, 5);
-        assert!(refusal.contains("different system identifiers"), "{refusal}");
-    }
+    let refusal = support::expect(former, "adopt node2", 5);
+    assert!(refusal.contains("different system identifiers"), "{refusal}");
+    let config = former.config_file();
+    let config = config.to_str().unwrap();
+    let status = support::pgfo(former, &["status", "--config", config]).1;
+    assert!(!status.contains("adopt node2"), "{status}");
+
+    // Without the third instance, neither identifier has a majority.
+    third.stop_postgres(StopMode::Fast).unwrap();
+    let refused = cluster.wait_until("the refusal of node1", within(30), || {
+        let (_, text) = support::pgfo(former, &["adopt", "node1", "--dry-run", "--config", config]);
+        if text.contains("different system identifiers") { Ok(()) } else { Err(text) }
+    });
+    refused.unwrap();
     assert!(cluster.writable_nodes().is_empty());
     support::expect(former, "adopt node1 --accept-data-loss", 0);
     former.query("INSERT INTO kept VALUES (2)").unwrap();
