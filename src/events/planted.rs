@@ -140,6 +140,7 @@ ruled! {
     ForecastRanksByName, "V9", "The forecast ranks the standbys by their names only.";
     StoreDropsDoubtedWal, "Q9", "A WAL store drops the WAL that a winner lacks, although no proof says that it was never acknowledged.";
     ListedStoreDropsWal, "Q9", "A WAL store that confirmed commits drops WAL that a proven winner lacks.";
+    StoreTrustsForgottenTerm, "Q9", "A WAL store takes a term from before the loss of all logs for the new term with that number.";
     PrimaryIgnoresCopies, "Q3", "A former primary reports its position although it hears of a copy that is ahead of it.";
     LateHeartbeatsDelayForever, "L14", "Each late heartbeat of a voter makes a standby wait for its lost primary again.";
     EndBeforeForkCounts, "Q3", "WAL that ends before the fork of its timeline counts as containing that fork.";

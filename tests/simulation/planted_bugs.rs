@@ -377,6 +377,7 @@ fn cases() -> Vec<Case> {
             scenario(three(), vec![(20_000, Fault::LoseLog { member: B })]),
         ),
         case(Plant::AdoptionFetchesTwin, 8_462_574, &["E3"], kept("1000_adoption_beside_a_twin_timeline")),
+        case(Plant::StoreTrustsForgottenTerm, 5_503_568, &["Q9"], kept("1047_store_outlives_every_log")),
         case(Plant::EndBeforeForkCounts, 0, &["Q3", "Q8"], kept("1001_damage_before_the_own_fork")),
         case(Plant::StalledSurvivorContinues, 1, &["O1"], kept("984_survivor_has_just_resumed")),
         case(Plant::AdvisesForeignData, 0, &["V8"], kept("920_advice_passes_over_a_stray_timeline")),
