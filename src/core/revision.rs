@@ -103,8 +103,8 @@ changes! {
     UnheldPlanEndsWithHeartbeat = 20,
     /// E3: a member that reports another timeline with the ID of the newest one is not a source of the newest.
     TwinOfNewestTimelineIsNoSource = 20,
-    /// E12: a voter refuses a candidate that has just reconnected while the restarting former primary has more WAL.
-    ReturnedCandidateAwaitsFormerPrimary = 20,
+    /// E12: the shortest loss of the quorum counts as an outage while the restarting former primary has more WAL.
+    OutageDuringRestartCounts = 20,
     /// H4: a timer that fires early ends no pre-vote.
     PreVoteOutlastsEarlyTimer = 20,
 }

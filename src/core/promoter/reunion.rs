@@ -2,7 +2,7 @@
 
 use super::Promoter;
 use super::candidate::Answers;
-use crate::{BootNanos, MemberView, Nanos, Plant, planted};
+use crate::{BootNanos, Change, MemberView, Nanos, Plant, planted};
 use pgfo_events::{
     Decision, MemberId, Observation, PreVoteResponse, ProbeReport, Refusal, Unelectable, Verdict,
 };
@@ -36,7 +36,9 @@ impl Reunion {
         if !view.hears_quorum() {
             self.apart_since = self.apart_since.or(silent_since(view, *member)).or(Some(view.now));
         } else if let Some(since) = self.apart_since.take()
-            && (view.now.nanos_since(since) > view.settings.heartbeat_interval.0 || was_down(view, since))
+            && (view.now.nanos_since(since) > view.settings.heartbeat_interval.0
+                || was_down(view, since)
+                || primary_returns_ahead(view))
             && view.primary_status.verdict != Verdict::Reachable
             && self.reunited_at.is_none_or(|at| view.now.nanos_since(at) > rest)
         {
@@ -65,6 +67,16 @@ fn silent_since(view: &MemberView, member: MemberId) -> Option<BootNanos> {
 /// been down.
 fn was_down(view: &MemberView, since: BootNanos) -> bool {
     since == view.started_at && view.local.runs != Some(true)
+}
+
+/// Returns whether the primary's last heartbeat said that it restarts with more WAL than this member has. A proof makes that WAL
+/// dispensable (Q3).
+fn primary_returns_ahead(view: &MemberView) -> bool {
+    let last = view.primary().and_then(|primary| view.peer(primary)?.heartbeat.as_ref());
+    let Some(Err(Unelectable::Restarting { wal_end })) = last.map(|it| it.electable) else { return false };
+    view.applies(Change::OutageDuringRestartCounts)
+        && view.binding_sync_state().is_none()
+        && view.rough_position().is_some_and(|own| own.lsn < wal_end)
 }
 
 impl Promoter {

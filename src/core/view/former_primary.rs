@@ -3,7 +3,7 @@
 //! their positions with it.
 
 use super::MemberView;
-use crate::{BootNanos, Change, Nanos, Origin, Plant, planted};
+use crate::{BootNanos, Nanos, Origin, Plant, planted};
 use pgfo_events::{
     Decision, Event, Heartbeat, Lsn, MemberId, Observation, Position, StartOutcome, Timeline, Unelectable,
 };
@@ -192,32 +192,19 @@ impl MemberView {
         })
     }
 
-    /// E12: returns a member with more WAL that the candidate may not reach yet. Either that member is electable and has reconnected
-    /// within the last lease, or it is the restarting old primary and the candidate has reconnected.
+    /// E12: returns a member that has reconnected within the last lease, is electable, and has more WAL than the candidate. The
+    /// candidate may not reach that member yet.
     pub fn returned_ahead(&self, candidate: MemberId, position: Position) -> Option<(MemberId, Lsn)> {
-        if planted(Plant::ReturnedPassedOver) || planted(Plant::MissingPassedOver) {
-            return None;
-        }
         let recent = |at: BootNanos| at.0 > 0 && self.now.nanos_since(at) < self.settings.lease_duration.0;
-        let has_returned = |member| self.peer(member).is_some_and(|p| recent(p.connected_at));
         let ahead = |member: MemberId| {
+            self.peer(member).filter(|p| recent(p.connected_at))?;
             let heartbeat = self.heartbeat(member).filter(|h| h.electable.is_ok())?;
             let lsn = standby_lsn(heartbeat, position.lineage.timeline)?;
             (lsn > position.lsn).then_some((member, lsn))
         };
-        let standby = self.settings.others().filter(|m| *m != candidate && has_returned(*m)).find_map(ahead);
-        let primary =
-            self.restarting_ahead(position).filter(|(m, _)| *m != candidate && has_returned(candidate));
-        standby.or(primary)
-    }
-
-    /// E12: returns the old primary and the end of its WAL, if it is restarting and has WAL past `position` that no proof covers.
-    fn restarting_ahead(&self, position: Position) -> Option<(MemberId, Lsn)> {
-        if self.proof_replaces_wait() || !self.applies(Change::ReturnedCandidateAwaitsFormerPrimary) {
-            return None;
-        }
-        let (winner, end) = self.announced().zip(self.announced_wal_end())?;
-        (winner.lineage == position.lineage && end > position.lsn).then_some((winner.primary, end))
+        let others = self.settings.others().filter(|m| *m != candidate);
+        let passed_over = planted(Plant::ReturnedPassedOver) || planted(Plant::MissingPassedOver);
+        others.filter(|_| !passed_over).find_map(ahead)
     }
 
     fn old_primary_heartbeat(&self) -> Option<&Heartbeat> {
