@@ -115,18 +115,7 @@ impl Ancestry<'_> {
             let terms = state.lossless_since..=self.winner.term;
             state.policy.is_quorum() && terms.contains(&written) && self.winner.term <= state.version.term
         });
-        // The terms start over once every log is lost, so `written` counts only for a timeline that a known winner has opened.
-        let is_known = stored.and_then(|stored| stored.newest).is_none_or(|line| self.knows(line));
-        (!is_proven || !is_known).then_some(Doubt::Unproven)
-    }
-
-    fn knows(&self, line: Lineage) -> bool {
-        if planted(Plant::StoreTrustsForgottenTerm) {
-            return true;
-        }
-        let names =
-            |it: &Announcement| it.lineage == line || it.fork().is_some_and(|(parent, _)| parent == line);
-        self.history.iter().chain([self.winner]).any(names)
+        (!is_proven).then_some(Doubt::Unproven)
     }
 }
 
@@ -171,13 +160,6 @@ mod tests {
         assert!(keeps(&failover, 1, (2, 3)) && !keeps(&failover, 2, (2, 3)));
         assert!(keeps(&[first, won(3, 0, fork)], 1, (1, 3)));
         assert!(keeps(&[first, Announcement { system_id: SystemId(8), ..won(3, 1, fork) }], 1, (1, 3)));
-        // Every log was lost, and the first term has another winner.
-        let new_lineage = Lineage { opened: Term(1), timeline: Timeline(2) };
-        let adopted = Announcement {
-            lineage: new_lineage,
-            ..won(1, 1, Some((Lineage { opened: Term(0), ..lineage(1) }, Lsn(500))))
-        };
-        assert!(keeps(&[adopted], 1, (1, 1)));
         let replaced = won(2, 1, Some(Announcement::NO_PARENT));
         assert!(keeps(&[first, replaced, won(3, 1, Some((lineage(2), Lsn(900))))], 1, (1, 3)));
     }

@@ -8,6 +8,7 @@ use super::origin::Origin;
 use anyhow::Context as _;
 use pgfo_host::subscription::LocalRole;
 use pgfo_system::journal::{self, Priority};
+use pgfo_system::os::REPLACED;
 use pgfo_system::program::{Limit, Run as _};
 use std::convert::Infallible;
 use std::io;
@@ -22,8 +23,6 @@ use tokio::time::timeout;
 
 /// The variable that holds the role as JSON. The previous program may belong to an earlier release.
 const ROLE_VARIABLE: &str = "PGFO_HTTP_ROLE";
-/// The suffix that the kernel appends to the path of an executable that has been replaced.
-const REPLACED: &str = " (deleted)";
 /// How long accepted connections get to finish. New ones wait meanwhile, and a health check usually has a second.
 const DRAIN_MAX: Duration = Duration::from_millis(300);
 

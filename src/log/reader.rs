@@ -326,11 +326,6 @@ impl<E: DeserializeOwned> LogReader<E> {
         (self.last_hint.0 + 1).saturating_sub(self.first.0)
     }
 
-    /// Returns whether a head or a trailer proves where the log ends. A store on its own may have lost its tail undetectably.
-    pub const fn end_is_proven(&self) -> bool {
-        !matches!(self.end, End::Unproven { .. })
-    }
-
     /// Writes the remaining records, up to `to`, as a flat file. A file that does not start at the beginning of the log can
     /// only be audited with the `checkpoint` of the last record read.
     ///

@@ -15,7 +15,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 /// The suffix that the kernel appends to the path of an executable that has been replaced.
-const REPLACED: &str = " (deleted)";
+pub const REPLACED: &str = " (deleted)";
 
 /// Returns `CLOCK_BOOTTIME`, which keeps running while the host is suspended.
 pub fn boot_now() -> BootNanos {

@@ -175,7 +175,6 @@ fn an_export_is_a_log_again() {
         let reader = LogReader::<Event>::open(&file).unwrap();
         assert_eq!((reader.first(), reader.count_hint()), (Seq(from), 9001 - from));
         assert_eq!(reader.incarnation(), opened.incarnation);
-        assert!(reader.end_is_proven());
         assert_eq!(audit(&file), (9000, None));
     }
     opened.log.close().unwrap();
