@@ -93,6 +93,7 @@ pub(crate) fn adoptable(view: &MemberView, facts: &Facts) -> Option<Adoptable> {
         is_unverified: choices().any(|(rival, other)| {
             is_forgotten && other.end != best.end
                 || other.kept == Kept::Foreign && other.end.1 > lsn
+                || rival_system(view, rival).is_some()
                 || may_be_twin
                     && Some(rival) == view.primary()
                     && other.end.0 == timeline
