@@ -26,6 +26,15 @@ pub enum Doubt {
     Unproven,
 }
 
+/// Returns the term that a store's WAL counts under, if the event log knew the primary of `recovered` when the daemon started. Terms
+/// start over once every log is lost, so a later term is replaced by one that no election proves anything about.
+pub fn term_of_store(written: Term, recovered: Term) -> Term {
+    if planted(Plant::StoreTrustsForgottenTerm) {
+        return written;
+    }
+    if written > recovered { Term(u64::MAX) } else { written }
+}
+
 impl MemberView {
     /// Returns why a store must keep the WAL after `shared`, which the winner lacks, or `None` if it may drop that WAL. The primary of
     /// the term `written` had all stored WAL.

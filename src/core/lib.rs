@@ -31,7 +31,7 @@ mod voter;
 mod watch;
 mod witness;
 
-pub use ancestry::{Ancestry, Doubt, StoredHistory};
+pub use ancestry::{Ancestry, Doubt, StoredHistory, term_of_store};
 pub use assertions::{Forbidden, assert_allowed, assert_consistent};
 pub use data::{DataState, Departure, Origin, Transition, Trust};
 pub use effects::{Effect, RejoinJob, Urgency, WalStoreOrder, effects, is_sweep, urgency};

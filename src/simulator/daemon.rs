@@ -498,7 +498,7 @@ impl World {
         }
         self.report_client_link(id);
         self.report_verdict(id);
-        self.tend_wal_store(id);
+        self.load_wal_store(id);
         let late = self.draws.draw(Domain::Start, &[u64::from(id.0), run]).below(50_000_000);
         self.for_daemon(id, Nanos(late), Happening::Heartbeat);
         for peer in self.scenario.ids().filter(|p| *p != id) {

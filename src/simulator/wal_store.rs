@@ -6,7 +6,7 @@ use super::postgres::{BranchId, Fit, Postgres, Receiver};
 use super::queue::{Happening, Run};
 use super::time::SimNanos;
 use super::world::World;
-use pgfo_core::{MemberView, Nanos, StoredHistory, WalStoreOrder};
+use pgfo_core::{MemberView, Nanos, StoredHistory, WalStoreOrder, term_of_store};
 use pgfo_events::{
     Actor, Announcement, Lsn, MemberId, Observation, Position, SyncObservation, Term, WalStoreReport,
 };
@@ -79,6 +79,15 @@ impl World {
         }
         let takes = self.takes_us(id, RECEIVES_US.0, RECEIVES_US.1);
         self.for_daemon(id, takes, Happening::StoreTended);
+    }
+
+    /// Compares the store's term with the event log, as a starting daemon does.
+    pub(super) fn load_wal_store(&mut self, id: MemberId) {
+        let recovered = self.node(id).view().map(MemberView::announced_term).unwrap_or_default();
+        if let Some(wal) = self.node_mut(id).store.as_mut().and_then(|store| store.wal.as_mut()) {
+            wal.sent_by.term = term_of_store(wal.sent_by.term, recovered);
+        }
+        self.tend_wal_store(id);
     }
 
     /// Removes the WAL that every data member has, reconnects if necessary, and reports any change.

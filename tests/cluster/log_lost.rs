@@ -11,7 +11,7 @@ use std::time::Duration;
 use support::{await_primary_above, await_said, finish, finish_but, history, within, writes_for};
 
 /// Empties the directory of a member's event log.
-fn lose_log(node: &Node) {
+pub(crate) fn lose_log(node: &Node) {
     for entry in std::fs::read_dir(node.dir().join("log")).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) }.unwrap();

@@ -362,3 +362,37 @@ fn the_standby_gets_the_commit_from_the_store(cluster: Cluster) {
     cluster.wait_until("node2 to be adopted", within(40), adopted).unwrap();
     assert_eq!(second.query_one("TABLE marks").unwrap(), "1");
 }
+
+/// The first term after the loss has the number of the term in which the store confirmed the commit.
+#[test]
+fn the_witness_sets_aside_the_commits_of_a_term_that_every_log_has_forgotten() {
+    let builder = support::quick_cluster().data(2).witness(1).wal_store("");
+    let cluster = builder.toml("[replication]\nmode = \"quorum\"").build().unwrap();
+    let (first, second, witness) = (cluster.node("node1"), cluster.node("node2"), cluster.node("witness1"));
+    await_synchronous(&cluster, first, "node2 witness1");
+    second.query("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
+    second.kill_node().unwrap();
+    await_synchronous(&cluster, first, "witness1");
+    first.query("SELECT pg_logical_emit_message(true, 'confirmed by the witness', '')").unwrap();
+    first.kill_node().unwrap();
+    witness.kill_daemon().unwrap();
+    let (store, away) = (witness.dir().join("log/wal"), witness.dir().join("away"));
+    std::fs::rename(&store, &away).unwrap();
+    cluster.nodes().iter().for_each(crate::log_lost::lose_log);
+    std::fs::rename(&away, &store).unwrap();
+
+    let mark = witness.log_mark();
+    witness.start_daemon().unwrap();
+    cluster.data_nodes().for_each(support::boot);
+    let config = second.config_file();
+    let adopt = ["adopt", "node2", "--accept-data-loss", "--config", config.to_str().unwrap()];
+    let adopted = || match support::pgfo(second, &adopt) {
+        (0, _) => Ok(()),
+        (_, said) => Err(said),
+    };
+    cluster.wait_until("node2 to be adopted", within(60), adopted).unwrap();
+    await_said(&cluster, witness, mark, "the WAL store receives WAL");
+    let files = |dir: std::path::PathBuf| std::fs::read_dir(dir).unwrap().map(|it| it.unwrap().path());
+    let mut kept = files(store.join("set-aside")).flat_map(files).map(|file| std::fs::read(file).unwrap());
+    assert!(kept.any(|bytes| String::from_utf8_lossy(&bytes).contains("confirmed by the witness")));
+}

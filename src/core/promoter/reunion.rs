@@ -69,10 +69,11 @@ fn was_down(view: &MemberView, since: BootNanos) -> bool {
     since == view.started_at && view.local.runs != Some(true)
 }
 
-/// Returns whether the primary's last heartbeat said that it restarts with more WAL than this member has. A proof makes that WAL
-/// dispensable (Q3).
+/// Returns whether the primary is not connected yet, and its last heartbeat said that it restarts with more WAL than this member
+/// has. A proof makes that WAL dispensable (Q3).
 fn primary_returns_ahead(view: &MemberView) -> bool {
-    let last = view.primary().and_then(|primary| view.peer(primary)?.heartbeat.as_ref());
+    let missing = view.primary().and_then(|primary| view.peer(primary)).filter(|peer| !peer.connected);
+    let last = missing.and_then(|peer| peer.heartbeat.as_ref());
     let Some(Err(Unelectable::Restarting { wal_end })) = last.map(|it| it.electable) else { return false };
     view.applies(Change::OutageDuringRestartCounts)
         && view.binding_sync_state().is_none()

@@ -159,7 +159,8 @@ pub(super) fn keep_wal(parts: &Parts, config: &Config, orders: mpsc::UnboundedRe
     let checks = LoginChecks { config: config.clone(), view: view.clone(), findings: findings.clone() };
     spawn_vital("WAL store login checks", &parts.logger, checks.run());
     let (observer, logger) = (parts.observer(Actor::PostgresController), parts.logger.clone());
-    let task = StoreTask::new(StoreParts { files, config, view, observer, findings, logger });
+    let task =
+        StoreTask::new(StoreParts { files, config, view, observer, findings, logger }, parts.recovered_term);
     spawn_vital("WAL store", &parts.logger, task.run(orders));
 }
 

@@ -59,6 +59,8 @@ pub(super) struct Parts {
     pub(super) sequencer: Addr<Sequencer>,
     /// The view that the sequencer publishes.
     pub(super) view: watch::Receiver<MemberView>,
+    /// The term of the newest primary that the event log knew at the start.
+    pub(super) recovered_term: Term,
     pub(super) records: DurableRecords,
     pub(super) roles: Vec<RoleAddress>,
     pub(super) prober: Addr<HeartbeatProber>,
@@ -147,7 +149,7 @@ impl Parts {
         let roles = [EscalationTracker::start, Voter::start, Promoter::start, Witness::start]
             .map(|start| start(&config.settings(), &states))
             .to_vec();
-        let view = states.view;
+        let (recovered_term, view) = (states.view.announced_term(), states.view);
         let link = LinkConfig {
             keys: stored_keys(config, logger),
             ..link_config(config, &process, listening.address)
@@ -267,6 +269,7 @@ impl Parts {
         };
         let parts = Self {
             details,
+            recovered_term,
             claims: Claims::new(config, &calls, reports.clone(), peers.clone()),
             comparer: Comparer::new(calls.clone(), reports.clone(), view.clone()),
             path,

@@ -12,7 +12,7 @@ use super::shared::SharedFiles;
 use crate::settings::{connector, length};
 use pgfo_actors::{Observer, WalRate};
 use pgfo_config::{ByteCount, Config};
-use pgfo_core::{Ancestry, MemberView, Trust, WalStoreOrder};
+use pgfo_core::{Ancestry, MemberView, Trust, WalStoreOrder, term_of_store};
 use pgfo_events::{
     Announcement, Lsn, Observation, Position, SyncObservation, Term, Timeline, WalStoreReport,
 };
@@ -108,6 +108,8 @@ pub(crate) struct StoreTask {
     parts: StoreParts,
     needs: Needs,
     is_loaded: bool,
+    /// The newest term that the event log knew at the start, until the store has been loaded.
+    recovered_term: Option<Term>,
     /// Whether the store may begin after the end of every standby's WAL.
     has_gap: bool,
     layout: Option<WalLayout>,
@@ -124,11 +126,11 @@ pub(crate) struct StoreTask {
 }
 
 impl StoreTask {
-    pub(crate) fn new(parts: StoreParts) -> Self {
-        let needs = Needs::default();
+    pub(crate) fn new(parts: StoreParts, recovered_term: Term) -> Self {
         Self {
             parts,
-            needs,
+            needs: Needs::default(),
+            recovered_term: Some(recovered_term),
             is_loaded: false,
             has_gap: false,
             layout: None,
@@ -180,13 +182,18 @@ impl StoreTask {
 
     /// Loads the store, unless it is loaded and its files are still there. Returns whether it was left as it is.
     async fn verify(&mut self) -> bool {
-        let is_loaded = self.is_loaded;
+        let (is_loaded, recovered) = (self.is_loaded, self.recovered_term);
         let load = move |files: &mut WalFiles| {
             let loaded = if is_loaded && files.is_intact() { None } else { Some(files.load()?) };
+            let term = recovered.map(|recovered| term_of_store(files.term(), recovered));
+            if let Some(term) = term.filter(|term| *term != files.term()) {
+                files.note_term(term)?;
+            }
             Ok((loaded, files.wal_set_aside()))
         };
         let loaded = self.change(load).await;
         self.is_loaded = loaded.is_ok();
+        self.recovered_term.take_if(|_| loaded.is_ok());
         if let Ok((Some(damage), _)) = &loaded
             && let Some(why) = damage.as_deref().or(is_loaded.then_some("some of its files were removed"))
         {
