@@ -1,6 +1,6 @@
 # Alert rules for pgfo. Test changes with: promtool test rules alerts_test.yml
 #
-# pgfo_problems omits the faults that planned work explains, so no rule needs a silence for a pause, a switchover or a restart.
+# pgfo_problems omits the faults that planned work explains, so no rule needs a silence for a pause, a switchover, a restart or maintenance.
 # Every member reports the whole cluster, and the rules combine these reports into one alert.
 # The links name the runbook that the package installs. If you publish it on a web server, replace the part before the "#".
 
@@ -34,7 +34,7 @@ groups:
         expr: max by (scope, severity) (pgfo_problems{kind="failover-impossible"}) > 0
         for: 2m
         annotations:
-          summary: "Cluster {{ $labels.scope }} would not fail over if its primary failed. `pgfo check` gives the reason."
+          summary: "Cluster {{ $labels.scope }} would not fail over if its primary failed. `pgfo check --cluster {{ $labels.scope }}` gives the reason."
           runbook_url: "file:///usr/share/doc/pgfo/runbook.md#no-standby-takes-over"
 
       - alert: PgfoCommitsLost
@@ -71,7 +71,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Commits in cluster {{ $labels.scope }} have fewer copies than configured. `pgfo check` names the standby."
+          summary: "Commits in cluster {{ $labels.scope }} have fewer copies than configured. `pgfo check --cluster {{ $labels.scope }}` names the standby."
           runbook_url: "file:///usr/share/doc/pgfo/runbook.md#commits-have-too-few-copies"
 
       - alert: PgfoPlannedWorkOverdue
@@ -80,7 +80,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Planned work in cluster {{ $labels.scope }} is overdue or stuck. `pgfo check` names it."
+          summary: "Planned work in cluster {{ $labels.scope }} is overdue or stuck. `pgfo check --cluster {{ $labels.scope }}` names it."
           runbook_url: "file:///usr/share/doc/pgfo/runbook.md#{{ $labels.runbook }}"
 
       # This rule covers every kind that has no rule of its own, including the kinds of later releases.
@@ -91,7 +91,7 @@ groups:
           ) > 0
         for: 1m
         annotations:
-          summary: "Cluster {{ $labels.scope }} has a fault of the kind {{ $labels.kind }}. `pgfo check` gives the remedy."
+          summary: "Cluster {{ $labels.scope }} has a fault of the kind {{ $labels.kind }}. `pgfo check --cluster {{ $labels.scope }}` gives the remedy."
           runbook_url: "file:///usr/share/doc/pgfo/runbook.md#{{ $labels.runbook }}"
 
       # The counters are not used here, because they can decrease when a daemon restarts.
@@ -100,13 +100,14 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Cluster {{ $labels.scope }} has failed over in the last 15 minutes. `pgfo explain` gives the cause."
+          summary: "Cluster {{ $labels.scope }} has failed over in the last 15 minutes. `pgfo explain --cluster {{ $labels.scope }}` gives the cause."
           runbook_url: "file:///usr/share/doc/pgfo/runbook.md#the-primary-is-down"
 
       - alert: PgfoStandbyBehind
         expr: |
           min by (scope, member) (pgfo_member_lag_bytes) > 256 * 1024 * 1024
           unless on (scope) pgfo_planned_work{kind=~"rejoin|join|restart"} == 1
+          unless on (scope, member) pgfo_member_maintenance == 1
         for: 15m
         labels:
           severity: warning
@@ -119,6 +120,7 @@ groups:
         expr: |
           max by (scope, name) (pgfo_daemon_up) == 0
           unless on (scope) pgfo_planned_work{kind="daemon-restart"} == 1
+          unless on (scope, name) label_replace(pgfo_member_maintenance == 1, "name", "$1", "member", "(.+)")
         for: 1m
         labels:
           severity: critical
@@ -131,6 +133,9 @@ groups:
           up{job="pgfo"} == 0
           unless on (job, instance) (
             last_over_time(pgfo_daemon_up[1d]) and on (scope) pgfo_planned_work{kind="daemon-restart"} == 1
+          )
+          unless on (job, instance) (
+            last_over_time(pgfo_daemon_up[1d]) and on (scope, name) label_replace(pgfo_member_maintenance == 1, "name", "$1", "member", "(.+)")
           )
         for: 2m
         labels:

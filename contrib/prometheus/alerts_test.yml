@@ -52,7 +52,7 @@ tests:
         exp_alerts:
           - exp_labels: { scope: main, severity: warning }
             exp_annotations:
-              summary: "Cluster main has failed over in the last 15 minutes. `pgfo explain` gives the cause."
+              summary: "Cluster main has failed over in the last 15 minutes. `pgfo explain --cluster main` gives the cause."
               runbook_url: "file:///usr/share/doc/pgfo/runbook.md#the-primary-is-down"
     promql_expr_test:
       - eval_time: 17m
@@ -115,14 +115,14 @@ tests:
         exp_alerts:
           - exp_labels: { scope: main, kind: disk-full, severity: critical, runbook: a-disk-is-full }
             exp_annotations:
-              summary: "Cluster main has a fault of the kind disk-full. `pgfo check` gives the remedy."
+              summary: "Cluster main has a fault of the kind disk-full. `pgfo check --cluster main` gives the remedy."
               runbook_url: "file:///usr/share/doc/pgfo/runbook.md#a-disk-is-full"
       - eval_time: 3m
         alertname: PgfoFailoverImpossible
         exp_alerts:
           - exp_labels: { scope: main, severity: critical }
             exp_annotations:
-              summary: "Cluster main would not fail over if its primary failed. `pgfo check` gives the reason."
+              summary: "Cluster main would not fail over if its primary failed. `pgfo check --cluster main` gives the reason."
               runbook_url: "file:///usr/share/doc/pgfo/runbook.md#no-standby-takes-over"
     promql_expr_test:
       - eval_time: 3m
@@ -148,7 +148,7 @@ tests:
         exp_alerts:
           - exp_labels: { scope: main, severity: warning, runbook: a-member-is-unreachable }
             exp_annotations:
-              summary: "Planned work in cluster main is overdue or stuck. `pgfo check` names it."
+              summary: "Planned work in cluster main is overdue or stuck. `pgfo check --cluster main` names it."
               runbook_url: "file:///usr/share/doc/pgfo/runbook.md#a-member-is-unreachable"
       - eval_time: 3m
         alertname: PgfoDaemonDown
@@ -233,7 +233,7 @@ tests:
         exp_alerts:
           - exp_labels: { scope: main, severity: warning }
             exp_annotations:
-              summary: "Commits in cluster main have fewer copies than configured. `pgfo check` names the standby."
+              summary: "Commits in cluster main have fewer copies than configured. `pgfo check --cluster main` names the standby."
               runbook_url: "file:///usr/share/doc/pgfo/runbook.md#commits-have-too-few-copies"
       - eval_time: 8m
         alertname: PgfoMemberNeeded
@@ -260,3 +260,39 @@ tests:
       - eval_time: 10m
         expr: 'max_over_time(ALERTS[10m])'
         exp_samples: []
+
+  - name: a member in maintenance fires no alert, unlike another member and its namesake in another cluster
+    interval: 30s
+    input_series:
+      - series: 'pgfo_member_maintenance{scope="main",name="a",member="b"}'
+        values: 1x40
+      - series: 'pgfo_member_maintenance{scope="main",name="a",member="c"}'
+        values: 0x40
+      - series: 'pgfo_member_lag_bytes{scope="main",name="a",member="b"}'
+        values: 900000000x40
+      - series: 'pgfo_member_lag_bytes{scope="main",name="a",member="c"}'
+        values: 900000000x40
+      - series: 'pgfo_member_lag_bytes{scope="other",name="a",member="b"}'
+        values: 900000000x40
+      - series: 'pgfo_daemon_up{job="pgfo",instance="b",scope="main",name="b"}'
+        values: 1 0x10 stale
+      - series: 'up{job="pgfo",instance="b"}'
+        values: 1x11 0x28
+      - series: 'pgfo_daemon_up{job="pgfo",instance="c",scope="main",name="c"}'
+        values: 1 0x10 stale
+      - series: 'up{job="pgfo",instance="c"}'
+        values: 1x11 0x28
+      - series: 'pgfo_daemon_up{job="pgfo",instance="other-b",scope="other",name="b"}'
+        values: 1 0x10 stale
+      - series: 'up{job="pgfo",instance="other-b"}'
+        values: 1x11 0x28
+    promql_expr_test:
+      - eval_time: 20m
+        expr: 'max by (alertname, scope, name, member, instance) (max_over_time(ALERTS{alertstate="firing"}[20m]))'
+        exp_samples:
+          - { labels: '{alertname="PgfoDaemonDown",scope="main",name="c"}', value: 1 }
+          - { labels: '{alertname="PgfoDaemonDown",scope="other",name="b"}', value: 1 }
+          - { labels: '{alertname="PgfoScrapeFails",instance="c"}', value: 1 }
+          - { labels: '{alertname="PgfoScrapeFails",instance="other-b"}', value: 1 }
+          - { labels: '{alertname="PgfoStandbyBehind",scope="main",member="c"}', value: 1 }
+          - { labels: '{alertname="PgfoStandbyBehind",scope="other",member="b"}', value: 1 }

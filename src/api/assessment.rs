@@ -67,11 +67,13 @@ words! {
         MembershipChange = "membership-change",
         /// The synchronous standbys are changing, or one of them was taken out for planned work.
         SyncChange = "sync-change",
+        /// An operator has declared a member away.
+        Maintenance = "maintenance",
     }
 }
 
 impl WorkKind {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Pause,
         Self::Switchover,
         Self::Restart,
@@ -80,6 +82,7 @@ impl WorkKind {
         Self::Join,
         Self::MembershipChange,
         Self::SyncChange,
+        Self::Maintenance,
     ];
 }
 

@@ -65,6 +65,8 @@ pub struct IncidentSummary {
     pub began: String,
     /// The same time in milliseconds since 1970.
     pub began_ms: i64,
+    /// Whether this member was down or cut off during the takeover. The incident then begins at its return, and its outage is unknown.
+    pub noticed_late: bool,
     /// The first line of `pgfo explain`.
     pub headline: String,
     /// The value of `cause.kind` in `pgfo explain --json`, such as `killed`.
@@ -105,6 +107,7 @@ impl IncidentSummary {
     pub fn of(incident: &Incident, page: &Page) -> Self {
         let unsigned = |nanos: Option<i64>| nanos.and_then(|nanos| u64::try_from(nanos).ok());
         let (cause, outage, loss) = (page.cause.as_ref(), page.write_outage.as_ref(), page.loss.as_ref());
+        let outage = if page.is_noticed_late { None } else { outage };
         let phases = page.phases.iter().map(|phase| PhaseSummary {
             name: phase.name.to_owned(),
             label: phase.label().to_owned(),
@@ -121,6 +124,7 @@ impl IncidentSummary {
             },
             began: page.began.clone(),
             began_ms: page.began_ns / 1_000_000,
+            noticed_late: page.is_noticed_late,
             headline: page.headline.clone(),
             cause: cause.and_then(|cause| serde_json::json!(cause.kind).as_str().map(str::to_owned)),
             cause_words: cause.map(|cause| cause.words.clone()),

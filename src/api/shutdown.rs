@@ -11,6 +11,8 @@ pub const PREPARATION_REPLY_MAX: Duration = Duration::from_secs(1);
 
 words! {
     ShutdownStep {
+        /// The successor loads the primary's hot blocks.
+        Warming = "warming",
         Checkpoint = "checkpoint",
         /// The receivers of WAL are catching up.
         CatchUp = "catch-up",
@@ -34,6 +36,7 @@ pub struct ShutdownProgress {
 impl fmt::Display for ShutdownProgress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (what, bound) = match self.step {
+            ShutdownStep::Warming => ("is getting the primary's hot data into memory", "about"),
             ShutdownStep::Checkpoint => ("is writing a checkpoint to shorten its shutdown", "at most"),
             ShutdownStep::CatchUp => ("is waiting for the receivers of its WAL to catch up", "about"),
             ShutdownStep::Shutdown => ("is shutting down", "about"),

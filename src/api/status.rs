@@ -3,6 +3,7 @@
 
 use super::locations::Site;
 use super::operation::OperationSeen;
+use super::plans::{JobSeen, MaintenanceSeen};
 use super::replication::Replication;
 use super::shutdown::ShutdownProgress;
 use super::stalls::StallMargin;
@@ -63,6 +64,7 @@ impl State {
     pub const fn label(self) -> &'static str {
         match self {
             Self::NoHeartbeat => "unreachable",
+            Self::StoppedSealed => "stopped",
             other => other.word(),
         }
     }
@@ -129,6 +131,9 @@ pub struct StatusReport {
     pub shutdown: Option<ShutdownProgress>,
     /// The long operation that runs, or that has left something to do.
     pub operation: Option<OperationSeen>,
+    /// The scheduled jobs, including the latest ones that have ended.
+    #[serde(default)]
+    pub schedule: Vec<JobSeen>,
     pub voters: usize,
     pub quorum: usize,
     pub fencing: String,
@@ -161,7 +166,9 @@ impl StatusReport {
         let Replication { commits, confirming, confirm, .. } = &self.replication;
         let is_neighbor =
             self.members.iter().any(|it| it.role == Role::Primary && it.location == member.location);
-        let is_spare = member.passive || !confirm.is_any() && is_neighbor && !confirming.is_empty();
+        let is_spare = member.passive
+            || member.maintenance.is_some()
+            || !confirm.is_any() && is_neighbor && !confirming.is_empty();
         let is_needed = commits.is_quorum() && !is_spare && confirming.len() <= usize::from(commits.standbys);
         if self.out_of_touch {
             Err(format!("{} cannot reach a quorum", self.member))
@@ -251,6 +258,32 @@ impl FailoverTime {
     }
 }
 
+/// How much of the primary's hot data a standby has in memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Warmth {
+    /// The blocks that the primary has in memory.
+    pub hot_bytes: u64,
+    /// Those of them that are in the standby's page cache.
+    pub warm_bytes: u64,
+    /// Those that the standby does not load, because they would displace what its own readers use.
+    pub unfitting_bytes: u64,
+}
+
+impl Warmth {
+    pub fn percent(&self) -> u64 {
+        (self.warm_bytes * 100).checked_div(self.hot_bytes).unwrap_or(100)
+    }
+
+    pub fn sentence(&self, member: &str) -> String {
+        let (percent, hot) = (self.percent(), bytes(self.hot_bytes));
+        let room = match self.unfitting_bytes {
+            0 => String::new(),
+            rest => format!(", and has no room for {}", bytes(rest)),
+        };
+        format!("{member} has {percent}% of the primary's {hot} of hot data in memory{room}")
+    }
+}
+
 /// Formats an estimate for display.
 pub fn seconds(ms: u64) -> String {
     format!("{} s", ms.div_ceil(1_000))
@@ -310,6 +343,9 @@ pub struct HealthFault {
     /// The check whose finding the fault reports. Only the daemon knows it.
     #[serde(skip)]
     pub check: Option<Check>,
+    /// The members that the finding is about. Only the daemon knows them.
+    #[serde(skip)]
+    pub subjects: Vec<String>,
 }
 
 /// A command that resolves a fault.
@@ -338,6 +374,7 @@ impl HealthFault {
             member: None,
             remedy: None,
             check: None,
+            subjects: Vec::new(),
         }
     }
 
@@ -346,8 +383,18 @@ impl HealthFault {
         Heading::ALL.iter().copied().find(|heading| heading.kind() == self.kind)
     }
 
+    /// Returns the members whose state the fault describes.
+    pub fn members(&self) -> impl Iterator<Item = &String> {
+        self.member.iter().chain(&self.subjects)
+    }
+
+    /// Makes this a fault of one member, on whose host its local commands have to run.
     pub fn about(self, member: &str) -> Self {
-        Self { member: Some(member.to_owned()), ..self }
+        Self {
+            member: Some(member.to_owned()),
+            what: pgfo_system::advice::for_hosts(&self.what, member),
+            ..self
+        }
     }
 }
 
@@ -405,6 +452,11 @@ pub struct Member {
     /// The comparison of its data with the primary's. `None` for a witness, and for a member that has not reported it.
     #[serde(default)]
     pub data: Option<DataReport>,
+    #[serde(default)]
+    pub maintenance: Option<MaintenanceSeen>,
+    /// The result of the last pass, if the member keeps its cache warm as the successor.
+    #[serde(default)]
+    pub warmth: Option<Warmth>,
 }
 
 /// A rejoin in progress. The figures are present only for a step that copies data.

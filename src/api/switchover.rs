@@ -13,6 +13,9 @@ pub const UNLOGGED_CHECK: &str = "unlogged";
 /// The name of the check which notes that the votes stay in another location.
 pub const VOTES_CHECK: &str = "votes";
 
+/// The name of the check with the estimated outage.
+pub const OUTAGE_CHECK: &str = "outage";
+
 /// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {

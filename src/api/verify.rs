@@ -1,10 +1,10 @@
 //! The comparison of a standby's data with the primary's: its calls, and what the status shows of it.
 
 use super::call::{Access, Call};
+use super::plans::time;
 use super::words::words;
 use pgfo_verify::{Difference, Encoded, Extent, Origin};
 use serde::{Deserialize, Serialize};
-use std::time::{Duration, UNIX_EPOCH};
 
 /// Asks a member about its files. The reply has names, lengths and digests, but no contents.
 #[derive(Debug, Serialize, Deserialize)]
@@ -119,18 +119,11 @@ pub fn remedy(standby: &str, differences: &[Difference]) -> String {
             "{member} is damaged, and probably has the wrong copy in the other places too: confirm that, as the runbook describes, \
              before you rebuild it"
         ),
-        ([member], true) if *member == standby => format!("run `pgfo rejoin --rebuild` on {standby}, which keeps the old data"),
-        ([_], true) => format!("run `pgfo switchover --to {standby}`; then run `pgfo rejoin --rebuild` on {other}"),
+        ([member], true) if *member == standby => format!("run `pgfo rejoin {standby} --rebuild`, which keeps the old data"),
+        ([_], true) => format!("run `pgfo switchover --to {standby}`; then run `pgfo rejoin {other} --rebuild`"),
         _ => "both members are damaged: save the rows of each, as the runbook describes, before you rebuild one".to_owned(),
     };
     format!("{mount}{remedy}")
-}
-
-fn time(seconds: i64) -> impl std::fmt::Display {
-    // Another member's clock may be wrong, and the format ends with the year 9999.
-    humantime::format_rfc3339_seconds(
-        UNIX_EPOCH + Duration::from_secs(seconds.clamp(0, 1 << 37).cast_unsigned()),
-    )
 }
 
 #[cfg(test)]
@@ -149,7 +142,7 @@ mod tests {
             };
             remedy("b", &wrong.iter().map(difference).collect::<Result<Vec<_>, _>>().unwrap())
         };
-        assert!(advice(&[Some("b"), Some("b")]).starts_with("run `pgfo rejoin --rebuild` on b"));
+        assert!(advice(&[Some("b"), Some("b")]).starts_with("run `pgfo rejoin b --rebuild`"));
         assert!(advice(&[Some("a")]).starts_with("run `pgfo switchover --to b`"));
         assert!(advice(&[None]).starts_with("either copy"));
         assert!(advice(&[None, Some("a")]).starts_with("a is damaged"));

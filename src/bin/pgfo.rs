@@ -74,9 +74,16 @@ enum Command {
     Adopt(pgfo_cli::adopt::AdoptArgs),
     /// Switches the primary role to a standby and waits for the promotion.
     ///
-    /// The command first prints a table of checks, and stops if one of them blocks the switchover. With quorum commit, it also
+    /// The command first runs its checks, prints those that need attention, and stops if one of them blocks the switchover. With quorum commit, it also
     /// waits until the new primary acknowledges commits.
     Switchover(pgfo_cli::switchover::SwitchoverArgs),
+    /// Declares a member or this host away for a while, so that it can be rebooted without delaying commits or paging an operator.
+    Maintenance(pgfo_cli::maintenance::MaintenanceArgs),
+    /// Lists the scheduled jobs, schedules a switchover or a restart, or cancels one.
+    ///
+    /// A quorum stores each job, and the primary's daemon runs it with all checks when it is due. A job that is refused, or cannot begin
+    /// within five minutes, is a fault in `pgfo status`.
+    Schedule(pgfo_cli::schedule::ScheduleArgs),
     /// Pauses automatic failover for maintenance. PostgreSQL may be restarted, and no standby takes over even if the primary
     /// fails.
     ///
@@ -207,7 +214,7 @@ enum Command {
 }
 
 fn command() -> clap::Command {
-    pgfo_cli::select::with_cluster_option(Cli::command())
+    pgfo_cli::select::with_options(Cli::command())
 }
 
 fn main() -> ExitCode {
@@ -217,6 +224,9 @@ fn main() -> ExitCode {
         Err(error) => return pgfo_cli::check::usage_error(&error).unwrap_or_else(|| error.exit()).into(),
     };
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    if let Err(refusal) = pgfo_cli::select::apply(&matches) {
+        return refusal.report().into();
+    }
     let serves = match &cli.command {
         Command::Daemon(args) => !args.check,
         Command::Guard(args) => args.serves(),
@@ -251,6 +261,8 @@ fn main() -> ExitCode {
         Command::Explain(args) => pgfo_cli::explain::run(args),
         Command::Adopt(args) => pgfo_cli::adopt::run(args),
         Command::Switchover(args) => pgfo_cli::switchover::run(args),
+        Command::Maintenance(args) => pgfo_cli::maintenance::run(args),
+        Command::Schedule(args) => pgfo_cli::schedule::run(args),
         Command::Pause(args) => pgfo_cli::pause::pause(args),
         Command::Restart(args) => pgfo_cli::restart::run(args),
         Command::Upgrade(args) => pgfo_cli::upgrade::run(args),

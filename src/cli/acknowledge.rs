@@ -84,7 +84,7 @@ fn acknowledge_archive(args: &AcknowledgeArgs, config: &Config) -> anyhow::Resul
         match reply {
             Ok(theirs) => segments.extend(theirs),
             Err(why) => {
-                anstream::eprintln!(
+                pgfo_system::eprint_line!(
                     "pgfo: {member} may still report missing segments: {}",
                     printable(why.to_string())
                 );

@@ -104,7 +104,7 @@ pub fn run(args: &AdoptArgs) -> anyhow::Result<Exit> {
     let (dry_run, within) = (Command::Adopt(args.adoption(true)), Duration::from_nanos(args.timeout.0));
     let Answer { term, mut plan, given_in, .. } =
         match ask_until_decided(&config, dry_run, within, args.is_forced(), |why| {
-            anstream::eprintln!("waiting: {why}")
+            pgfo_system::eprint_line!("waiting: {why}")
         }) {
             Ok(answer) => answer,
             Err(refusal) => return Ok(refusal.report()),
@@ -132,7 +132,7 @@ pub fn run(args: &AdoptArgs) -> anyhow::Result<Exit> {
     }
     if let Some(plan) = &plan {
         let at = plan.lsn.as_ref().map_or_else(String::new, |lsn| format!(", with its data up to {lsn}"));
-        anstream::eprintln!("{} will become the primary{at}.", args.name);
+        pgfo_system::eprint_line!("{} will become the primary{at}.", args.name);
         warn(plan);
         if let Err(refusal) = confirm(args) {
             return Ok(refusal.report());
@@ -143,7 +143,7 @@ pub fn run(args: &AdoptArgs) -> anyhow::Result<Exit> {
 
 fn warn(plan: &Plan) {
     for warning in &plan.warnings {
-        anstream::eprintln!("  ! {warning}");
+        pgfo_system::eprint_line!("  ! {warning}");
     }
 }
 
@@ -191,21 +191,21 @@ fn adopt(
     if let Some(reported) = answer.plan {
         show(reported);
     }
-    anstream::eprintln!(
+    pgfo_system::eprint_line!(
         "asked {name} to run for election in the next term; waiting for it to become the primary"
     );
     match submission.outcome_with(show) {
         Ok(Primary { term, .. }) => done(args, config, term, submission.until, plan.as_ref(), true),
         Err(Refusal { exit: Exit::Unknown, why }) => {
-            anstream::eprintln!(
+            pgfo_system::eprint_line!(
                 "pgfo: {name} is not the primary after {}, but may still be promoted:",
                 args.timeout
             );
-            anstream::eprintln!("  ! {why}");
+            pgfo_system::eprint_line!("  ! {why}");
             // If the daemon is unreachable, the line above states that.
             let status = ask(config, &Request::Status).unwrap_or_default();
             for why in status["complaints"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-                anstream::eprintln!("  ! {why}");
+                pgfo_system::eprint_line!("  ! {why}");
             }
             Ok(Exit::Unknown)
         }
@@ -242,6 +242,6 @@ fn done(
     if *primary == args.name {
         return Ok(exit);
     }
-    anstream::eprintln!("pgfo: {primary} took over instead of {}; `pgfo explain` shows why", args.name);
+    pgfo_system::eprint_line!("pgfo: {primary} took over instead of {}; `pgfo explain` shows why", args.name);
     Ok(Exit::Degraded)
 }

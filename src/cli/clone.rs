@@ -208,7 +208,7 @@ fn is_roots(file: &Path) -> bool {
 }
 
 fn merge_sections_as_root(args: &CloneArgs, config: &Config) {
-    let mut note = |note| anstream::eprintln!("- {note}");
+    let mut note = |note| pgfo_system::eprint_line!("- {note}");
     let merged = sources(config).and_then(|sources| {
         let primary = sources.primary().map_err(anyhow::Error::msg)?;
         let snapshot = configuration::read(config, &primary.name, &primary.connector)

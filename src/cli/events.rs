@@ -124,7 +124,7 @@ pub fn run(args: &EventsArgs) -> anyhow::Result<Exit> {
             Err(why) => return Ok(Refusal::from(&why).report()),
         }
         if !std::mem::replace(&mut is_waiting, true) || printer.last_contact != contact {
-            anstream::eprintln!("waiting for the daemon of {}", config.node.name);
+            pgfo_system::eprint_line!("waiting for the daemon of {}", config.node.name);
         }
         if is_output_closed() {
             return Ok(Exit::Ok);
@@ -179,7 +179,9 @@ fn print_stored(args: &EventsArgs, config: &Config, printer: &mut Printer) -> an
 fn note_absence(args: &EventsArgs, printer: &Printer) {
     if printer.printed == 0 && args.count > 0 && !args.json {
         let since = humantime::format_duration(args.since);
-        anstream::eprintln!("there are no events within the last {since}; search further back with --since");
+        pgfo_system::eprint_line!(
+            "there are no events within the last {since}; search further back with --since"
+        );
     }
 }
 

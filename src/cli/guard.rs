@@ -129,7 +129,7 @@ fn await_rejoin(config: &Config) -> anyhow::Result<()> {
     let state_dir = &config.log.directory;
     let read_failed = || format!("could not read the rejoin state in {}", state_dir.display());
     if rejoin::rejoin_state(state_dir).with_context(read_failed)? == RejoinState::UnderWay {
-        anstream::eprintln!("pgfo: a rejoin is in progress: PostgreSQL starts when it ends");
+        pgfo_system::eprint_line!("pgfo: a rejoin is in progress: PostgreSQL starts when it ends");
         rejoin::wait_for_end(state_dir).with_context(read_failed)?;
     }
     Ok(())

@@ -17,6 +17,8 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "events",
             "verify",
             "switchover",
+            "maintenance",
+            "schedule",
             "restart",
             "upgrade",
             "pause",
@@ -40,22 +42,33 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Run the services", &["supervise", "daemon", "guard", "http", "vip"]),
 ];
 
-/// Returns the top-level command with a help text that lists its subcommands by task.
+/// The commands that `pgfo -h` lists.
+const DAILY: [&str; 9] =
+    ["status", "check", "explain", "switchover", "maintenance", "schedule", "restart", "config", "rejoin"];
+
+/// Returns the top-level command with a short help that lists the commands of daily work, and a long one that lists all by task.
 pub fn grouped(pgfo: Command) -> Command {
     let (header, literal) = (*pgfo.get_styles().get_header(), *pgfo.get_styles().get_literal());
     let column = pgfo.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or(0);
     let width = width();
-    let mut template = String::from("{about-with-newline}\n{usage-heading} {usage}\n");
-    for (task, names) in GROUPS {
-        template += &format!("\n{header}{task}:{header:#}\n");
+    let group = |(task, names): (&str, &[&str])| {
+        let mut text = format!("{header}{task}:{header:#}\n");
         for command in names.iter().filter_map(|name| pgfo.find_subcommand(name)) {
             let name = command.get_name();
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
             let entry = wrapped(&format!("  {name:column$}  "), &about, width);
-            template += &entry.replacen(name, &format!("{literal}{name}{literal:#}"), 1);
-            template.push('\n');
+            text += &entry.replacen(name, &format!("{literal}{name}{literal:#}"), 1);
+            text.push('\n');
         }
-    }
-    template += &format!("\n{header}Options:{header:#}\n{{options}}{{after-help}}");
-    pgfo.help_template(template).after_help("Run `pgfo help COMMAND` to see the options of a command.")
+        text + "\n"
+    };
+    let options = "Run `pgfo help COMMAND` to see the options of a command.";
+    let short = group(("Daily work", &DAILY))
+        + "Run `pgfo --help` for all commands, including those that set up a cluster.\n"
+        + options;
+    let long = GROUPS.into_iter().map(group).collect::<String>() + options;
+    let template = "{about-with-newline}\n{usage-heading} {usage}{after-help}";
+    pgfo.help_template(template)
+        .after_help(short)
+        .after_long_help(long + " `pgfo --version` prints the release.")
 }

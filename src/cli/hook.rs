@@ -97,7 +97,9 @@ fn operate(common: &Common, request: &OperateHook) -> Result<(String, Option<Run
         Ok(run) => Ok((member, run)),
         Err(CallError::TimedOut) => Err(Refusal {
             exit: Exit::Unknown,
-            why: format!("the hook has not ended yet: `pgfo events` on {member} will show its result"),
+            why: format!(
+                "the hook has not ended yet: `pgfo events --on {member}` there will show its result"
+            ),
         }),
         Err(why @ CallError::Unreachable) => {
             Err(Refusal { exit: Exit::Unreachable, why: format!("{member}: {why}") })

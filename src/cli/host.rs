@@ -265,8 +265,8 @@ pub(super) fn choose_instance<T>(
     }
     let all: Vec<String> = found.iter().map(says).collect();
     if std::io::stdin().is_terminal() {
-        anstream::eprintln!("This host has several PostgreSQL instances:");
-        (1..).zip(&all).for_each(|(number, one)| anstream::eprintln!("  {number}  {one}"));
+        pgfo_system::eprint_line!("This host has several PostgreSQL instances:");
+        (1..).zip(&all).for_each(|(number, one)| pgfo_system::eprint_line!("  {number}  {one}"));
         anstream::eprint!("Which one belongs to this cluster? [1-{}] ", all.len());
         let mut answer = String::new();
         std::io::stdin().read_line(&mut answer).context("could not read the answer")?;

@@ -214,7 +214,7 @@ pub(super) const TO_ASK: &str = "Ask whether to serve health checks, metrics and
 pub(super) fn ask(own: &PeerAddress, neighbors: &Neighbors) -> anyhow::Result<Option<Http>> {
     let listen = Listen::Port(usual_port(neighbors));
     if require_free(listen, own, neighbors).is_err() {
-        anstream::eprintln!(
+        pgfo_system::eprint_line!(
             "Port {} is in use, so there is no HTTP server. You can add one with `pgfo set http.listen=ADDRESS:PORT` later.",
             listen.port()
         );

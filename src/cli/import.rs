@@ -141,8 +141,8 @@ fn print_result(args: &ImportArgs, imported: &Imported) -> anyhow::Result<()> {
     for Note { place, key, what, safety, .. } in &imported.notes {
         let place = format!("{}{}", if *safety { "warning: " } else { "" }, place.describe(&args.file));
         match reported.get(what.as_str()) {
-            Some(before) if !safety => anstream::eprintln!("{place}: {key}: same as {before}"),
-            _ => anstream::eprintln!("{place}: {key}: {what}"),
+            Some(before) if !safety => pgfo_system::eprint_line!("{place}: {key}: same as {before}"),
+            _ => pgfo_system::eprint_line!("{place}: {key}: {what}"),
         }
         reported.entry(what).or_insert_with(|| key.clone());
     }

@@ -103,11 +103,11 @@ pub fn run(args: &InviteArgs) -> anyhow::Result<Exit> {
     if !invitation.key.is_empty() {
         let address = with_port(&args.address);
         let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
-        anstream::eprintln!(
+        pgfo_system::eprint_line!(
             "Copy the file to {host}, and run `pgfo join FILE` there. The file contains a private key."
         );
         if invitation.keep_wal {
-            anstream::eprintln!("{HOLDS_DATA} To avoid that, invite it again with --votes-only.");
+            pgfo_system::eprint_line!("{HOLDS_DATA} To avoid that, invite it again with --votes-only.");
         }
     }
     Ok(Exit::Ok)
@@ -166,9 +166,9 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
         if known.member.address != address.to_string() || known.member.conninfo.is_none() != args.witness {
             return Err(Refusal::refused(format!("{name} is already a member; {remedy}")));
         }
-        anstream::eprintln!("{name} is already a member: nothing to do; {remedy}");
+        pgfo_system::eprint_line!("{name} is already a member: nothing to do; {remedy}");
         if args.keep_wal {
-            anstream::eprintln!("If {name} keeps no WAL yet, {ADD_WAL_STORE}.");
+            pgfo_system::eprint_line!("If {name} keeps no WAL yet, {ADD_WAL_STORE}.");
         }
         // Only a new invitation takes the privilege away, so that a repeated command cannot stop a WAL store.
         if args.keep_wal {

@@ -9,6 +9,7 @@ pub mod config;
 mod consent;
 pub mod daemon;
 mod difference;
+mod each_cluster;
 pub mod events;
 pub mod explain;
 pub mod first_process;
@@ -31,6 +32,7 @@ pub mod join;
 mod keys;
 pub mod leave;
 pub mod location;
+pub mod maintenance;
 pub mod member;
 mod member_hosts;
 mod member_move;
@@ -49,6 +51,7 @@ pub mod replay;
 mod report;
 pub mod restart;
 pub mod rotate;
+pub mod schedule;
 pub mod select;
 mod servers;
 mod shutdown;
@@ -96,7 +99,7 @@ pub fn load(path: &Path) -> anyhow::Result<Config> {
                 .unwrap_or_default()
         };
         let (config, _) = Config::load_or_last_valid(path).map_err(|_| anyhow::anyhow!("{why}{}", note()))?;
-        anstream::eprintln!(
+        pgfo_system::eprint_line!(
             "warning: the last valid configuration is used, because the file is invalid: {why}"
         );
         Ok(config)

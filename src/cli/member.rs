@@ -250,7 +250,7 @@ fn move_all(
     pipe::warn(
         "if this host is a copy, make sure that the originals stay off: two clusters that cannot reach each other both accept writes",
     );
-    anstream::eprintln!(
+    pgfo_system::eprint_line!(
         "this host now uses these addresses: run the same command on the other hosts, and again on a data member when there is a primary"
     );
     for Listed { member, .. } in &mut members.members {
@@ -323,11 +323,11 @@ pub(super) fn await_votes(config: &Config, within: Duration) {
 fn withdraw(config: &Config, seen: Members, timeout: Duration) -> Result<Members, Refusal> {
     let (WithdrawalReceipt { withdrawn }, submission) = submit(config, Command::WithdrawChange, timeout)?;
     let Some(withdrawn) = withdrawn else {
-        anstream::eprintln!("no membership change is pending");
+        pgfo_system::eprint_line!("no membership change is pending");
         return Ok(seen);
     };
     let now = submission.outcome()?;
-    anstream::eprintln!("{withdrawn} is withdrawn");
+    pgfo_system::eprint_line!("{withdrawn} is withdrawn");
     Ok(now)
 }
 

@@ -90,7 +90,7 @@ impl<'a> Trial<'a> {
                 Ok(Tried::Wrong(what)) => wrong.push(format!("from {from}, it leads to {what}")),
                 Ok(Tried::Unreachable(why)) => unreached.push(format!("from {from}: {why}")),
                 Err(why @ CallError::Unreachable) => {
-                    anstream::eprintln!("pgfo: the {key} was not tried from {from}, because {why}");
+                    pgfo_system::eprint_line!("pgfo: the {key} was not tried from {from}, because {why}");
                 }
                 Err(why) => unreached.push(format!("from {from}: {why}")),
             }
@@ -118,7 +118,7 @@ impl<'a> Trial<'a> {
                 &format!("correct it, or add --allow-unreachable if the {target} is not running there yet"),
             );
         }
-        anstream::eprintln!(
+        pgfo_system::eprint_line!(
             "pgfo: the {key} does not lead to the {target} of {name} yet: {}",
             unreached.join("; ")
         );

@@ -61,7 +61,7 @@ pub struct ResumeArgs {
     target: Target,
 }
 
-fn read_reason(text: &str) -> Result<String, String> {
+pub(super) fn read_reason(text: &str) -> Result<String, String> {
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     match text.chars().count() {
         long if long > REASON_CHARS_MAX => {
@@ -103,7 +103,7 @@ pub fn resume(args: &ResumeArgs) -> anyhow::Result<Exit> {
 
 pub(super) fn print_resumed(seen: Option<&Writable>, json: bool) -> std::io::Result<Exit> {
     let Some(seen) = seen else {
-        anstream::eprintln!("the cluster is not paused");
+        pgfo_system::eprint_line!("the cluster is not paused");
         if json {
             writeln!(pipe::stdout(), "{}", json!({ "changed": false }))?;
         }

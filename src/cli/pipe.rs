@@ -43,7 +43,7 @@ pub(crate) fn say(line: &str) {
 
 /// Prints a warning on standard error.
 pub(crate) fn warn(warning: &str) {
-    anstream::eprintln!("warning: {warning}");
+    pgfo_system::eprint_line!("warning: {warning}");
 }
 
 /// Returns buffered standard output for large amounts of text. Nothing is visible until it is flushed.
@@ -89,6 +89,10 @@ impl<W: Write> Write for Pipe<W> {
         }
         let done = self.to.write(bytes);
         self.unless_closed(done, bytes.len())
+    }
+
+    fn write_fmt(&mut self, text: std::fmt::Arguments<'_>) -> io::Result<()> {
+        self.write_all(pgfo_system::advice::completed(&text.to_string()).as_bytes())
     }
 
     fn flush(&mut self) -> io::Result<()> {

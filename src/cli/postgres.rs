@@ -83,7 +83,7 @@ pub fn run(args: &PostgresArgs) -> anyhow::Result<Exit> {
         match impact.transpose() {
             Ok(impact) => {
                 if let Some(warning) = impact.and_then(|impact| impact.warning) {
-                    anstream::eprintln!("warning: {warning}");
+                    pgfo_system::eprint_line!("warning: {warning}");
                 }
             }
             Err(refusal) => return Ok(refusal.report()),
@@ -110,7 +110,7 @@ pub fn run(args: &PostgresArgs) -> anyhow::Result<Exit> {
     let report = runtime.block_on(async {
         match args.what {
             What::Start => control.start(Instant::now() + START_MAX).await,
-            What::Stop => control.shut_down(|step| anstream::eprintln!("warning: {step}")).await,
+            What::Stop => control.shut_down(|step| pgfo_system::eprint_line!("warning: {step}")).await,
             What::Reload => control.reload(Instant::now() + RELOAD_MAX).await,
         }
     })?;
@@ -157,7 +157,7 @@ fn hint_at_unit(runtime: &tokio::runtime::Runtime, postgres: &Postgres) {
     let check =
         StartOptions::find(&postgres.bin_directory, &postgres.data_directory, Instant::now() + RELOAD_MAX);
     if let Some(unit) = runtime.block_on(check).ok().and_then(|options| options.debian_unit()) {
-        anstream::eprintln!(
+        pgfo_system::eprint_line!(
             "pgfo: PostgreSQL was started with pg_ctl, so its unit {unit} does not manage it; set start_command = \
              \"sudo systemctl start {unit}\" in [postgres]"
         );
@@ -166,7 +166,7 @@ fn hint_at_unit(runtime: &tokio::runtime::Runtime, postgres: &Postgres) {
 
 fn print_result(report: &CommandReport) -> anyhow::Result<Exit> {
     if !report.output_tail.trim().is_empty() {
-        anstream::eprintln!("{}", report.output_tail.trim_end());
+        pgfo_system::eprint_line!("{}", report.output_tail.trim_end());
     }
     match report.end {
         CommandEnd::Exited(0) => {
@@ -179,7 +179,7 @@ fn print_result(report: &CommandReport) -> anyhow::Result<Exit> {
             anyhow::bail!("the command could not be started: system error {code}")
         }
         CommandEnd::TimedOut => {
-            anstream::eprintln!(
+            pgfo_system::eprint_line!(
                 "the command timed out and was terminated: whether it took effect is unknown"
             );
             Ok(Exit::Unknown)

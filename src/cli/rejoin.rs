@@ -393,7 +393,7 @@ fn say_if_interrupted(leaves: String) -> anyhow::Result<()> {
         .context("could not install the SIGINT handler")?;
     std::thread::spawn(move || {
         runtime.block_on(interrupts.recv());
-        anstream::eprintln!("\npgfo: interrupted; {leaves}");
+        pgfo_system::eprint_line!("\npgfo: interrupted; {leaves}");
         std::process::exit(INTERRUPTED);
     });
     Ok(())

@@ -47,7 +47,7 @@ pub fn run(args: &ReloadArgs) -> anyhow::Result<Exit> {
         return Ok(Exit::Ok);
     }
     for warning in warnings {
-        anstream::eprintln!("{warning}");
+        pgfo_system::eprint_line!("{warning}");
     }
     writeln!(
         out,

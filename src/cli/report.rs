@@ -68,7 +68,7 @@ impl Report {
 
     pub(super) fn warn(&mut self, warning: String) {
         if self.is_interactive {
-            anstream::eprintln!("warning: {warning}");
+            pgfo_system::eprint_line!("warning: {warning}");
         }
         self.warnings.push(warning);
     }
@@ -95,7 +95,7 @@ impl Report {
             self.lines.iter().try_for_each(|line| writeln!(pipe::stdout(), "{line}"))
         };
         if !self.json && !self.is_interactive {
-            self.warnings.iter().for_each(|warning| anstream::eprintln!("warning: {warning}"));
+            self.warnings.iter().for_each(|warning| pgfo_system::eprint_line!("warning: {warning}"));
         }
         let exit = done.unwrap_or_else(|refusal| refusal.report());
         printed.map(|()| exit).context("could not write to standard output")

@@ -1,7 +1,7 @@
 //! `pgfo restart`: restarts PostgreSQL on one member or on all, and prints each step.
 
 use super::pause::{print_paused, print_resumed};
-use super::switchover::{print_checks, print_outcome};
+use super::switchover::{Detail, print_checks, print_outcome};
 use super::{Target, load, pipe, shutdown};
 use pgfo_config::read_duration;
 use pgfo_core::Nanos;
@@ -47,6 +47,9 @@ pub struct RestartArgs {
     /// make progress, and the instance gets 10m.
     #[arg(long, value_name = "TIME", value_parser = read_duration)]
     timeout: Option<Nanos>,
+    /// Also prints the checks of a switchover that have passed.
+    #[arg(long, short)]
+    verbose: bool,
     /// Prints one JSON object per line.
     #[arg(long)]
     json: bool,
@@ -56,7 +59,7 @@ pub struct RestartArgs {
 
 /// Runs the command.
 pub fn run(args: &RestartArgs) -> anyhow::Result<Exit> {
-    let (name, json) = (args.name.clone(), args.json);
+    let (name, detail) = (args.name.clone(), Detail::of(args.json, args.verbose));
     let request = Request {
         name,
         all: args.all,
@@ -69,7 +72,7 @@ pub fn run(args: &RestartArgs) -> anyhow::Result<Exit> {
     };
     // Output that cannot be written must not end the command between a pause and its end.
     let show = Arc::new(move |event: Event<'_>| {
-        print(event, json)
+        print(event, detail)
             .unwrap_or_else(|why| pipe::warn(&format!("could not write to standard output: {why}")));
     });
     Ok(match restart::run(&load(&args.target.config)?, &request, show) {
@@ -79,10 +82,11 @@ pub fn run(args: &RestartArgs) -> anyhow::Result<Exit> {
     })
 }
 
-fn print(event: Event<'_>, json: bool) -> io::Result<()> {
+fn print(event: Event<'_>, detail: Detail) -> io::Result<()> {
+    let json = detail == Detail::Json;
     match event {
         Event::Warning(warning) => pipe::warn(warning),
-        Event::Note(note) => anstream::eprintln!("{note}"),
+        Event::Note(note) => pgfo_system::eprint_line!("{note}"),
         Event::Planned(planned) => print_planned(&planned, json)?,
         Event::Restarting(_) if json => {}
         Event::Restarting(name) => writeln!(pipe::stdout(), "restarting {name}")?,
@@ -95,7 +99,7 @@ fn print(event: Event<'_>, json: bool) -> io::Result<()> {
         }
         Event::Paused(paused) => print_paused(paused, json)?,
         Event::Resumed(seen) => _ = print_resumed(seen, json)?,
-        Event::SwitchoverChecked(answer) => print_checks(answer, false, json)?,
+        Event::SwitchoverChecked(answer) => print_checks(answer, false, detail)?,
         Event::SwitchoverEnded(answer, outcome) => _ = print_outcome(answer, outcome, json)?,
     }
     Ok(())

@@ -38,7 +38,7 @@ impl Display {
             bar.set_message(progress.to_string());
         } else if self.printed_at.is_none_or(|at| at.elapsed() >= LINE_INTERVAL) {
             self.printed_at = Some(Instant::now());
-            anstream::eprintln!("{progress}");
+            pgfo_system::eprint_line!("{progress}");
         }
     }
 }

@@ -53,7 +53,7 @@ pub fn run(args: &StatusArgs) -> anyhow::Result<Exit> {
     let config = match load(&args.target.config) {
         Ok(config) => config,
         Err(why) => {
-            anstream::eprintln!("pgfo: {why:#}");
+            pgfo_system::eprint_line!("pgfo: {why:#}");
             mention_migration(&Placement::of_file(&args.target.config), None);
             return Ok(Exit::Unreachable);
         }
@@ -79,7 +79,7 @@ pub fn run(args: &StatusArgs) -> anyhow::Result<Exit> {
 /// An interrupted migration may have paused the former manager before any daemon could report that.
 fn mention_migration(placement: &Placement, config: Option<&Config>) {
     if let Some(fault) = pgfo_set_up::migration::unfinished(placement, config) {
-        anstream::eprintln!("{}; {}", fault.what, fault.remedy);
+        pgfo_system::eprint_line!("{}; {}", fault.what, fault.remedy);
     }
 }
 
@@ -99,7 +99,7 @@ fn show(args: &StatusArgs, config: &Config, out: &mut impl Write) -> anyhow::Res
     {
         Ok(answer) => answer,
         Err(ClientError::Unknown { cause, .. }) if cause.kind() == ErrorKind::WouldBlock => {
-            anstream::eprintln!(
+            pgfo_system::eprint_line!(
                 "the daemon of {name} does not respond within {} s: it may be suspended or overloaded. Run `pgfo status` \
                  on another member. If `ps` shows the daemon in state T, continue it with `kill -CONT PID`; otherwise \
                  check its log and restart it.",
@@ -108,7 +108,7 @@ fn show(args: &StatusArgs, config: &Config, out: &mut impl Write) -> anyhow::Res
             return Ok(Exit::Unreachable);
         }
         Err(why) => {
-            anstream::eprintln!("could not query the daemon of {name}: {why}");
+            pgfo_system::eprint_line!("could not query the daemon of {name}: {why}");
             mention_migration(&config.placement, Some(config));
             return Ok(Exit::Unreachable);
         }
@@ -117,11 +117,11 @@ fn show(args: &StatusArgs, config: &Config, out: &mut impl Write) -> anyhow::Res
     match report {
         Some(Ok(report)) => {
             page::print(&report, &outlook::ask(&mut client), width(), out)?;
-            select::note_on_others(&config.placement).inspect(|note| anstream::eprintln!("{note}"));
+            select::note_on_others(&config.placement).inspect(|note| pgfo_system::eprint_line!("{note}"));
         }
         Some(Err(why)) => {
             // This happens between an upgrade and the restart of the daemon. The operator may still need the raw answer.
-            anstream::eprintln!(
+            pgfo_system::eprint_line!(
                 "the daemon of {name} runs a different pgfo version than this command ({why}); its raw answer follows:"
             );
             writeln!(out, "{}", serde_json::to_string_pretty(&answer)?)?;
@@ -131,7 +131,7 @@ fn show(args: &StatusArgs, config: &Config, out: &mut impl Write) -> anyhow::Res
     Ok(match Health::deserialize(&answer["health"]) {
         Ok(health) => exit_of(health),
         Err(why) => {
-            anstream::eprintln!("the daemon of {name} did not report the cluster's health: {why}");
+            pgfo_system::eprint_line!("the daemon of {name} did not report the cluster's health: {why}");
             Exit::Unreachable
         }
     })

@@ -4,7 +4,8 @@ mod all_clusters;
 
 use super::{Target, load, pipe, shutdown, writable};
 use pgfo_api::requests::Primary;
-use pgfo_api::switchover::{Answer, Check};
+use pgfo_api::switchover::{Answer, Check, OUTAGE_CHECK};
+use pgfo_api::warmth::CACHE_CHECK;
 use pgfo_config::{Config, read_duration};
 use pgfo_core::Nanos;
 use pgfo_host::exit::{Exit, Refusal};
@@ -33,7 +34,7 @@ pub struct SwitchoverArgs {
     #[arg(long, conflicts_with_all = ["to", "at", "config"])]
     all_clusters: bool,
     /// Waits until this time (UTC) before switching over: `23:30`, or `2026-05-17 23:30`. The checks run now and again at that
-    /// time.
+    /// time. The command has to keep running; `pgfo schedule switchover` stores the request instead.
     #[arg(long, value_name = "TIME", value_parser = read_moment)]
     at: Option<SystemTime>,
     /// How long to wait for open transactions to finish. 0 means no wait.
@@ -52,9 +53,12 @@ pub struct SwitchoverArgs {
     /// Runs the checks and the checkpoints, and estimates the outage, without switching over.
     #[arg(long)]
     dry_run: bool,
-    /// Omits the estimate. A dry run then causes no checkpoint, and a switchover is requested at once and runs the checkpoints itself.
+    /// Omits the estimate. A dry run then causes no checkpoint. A switchover is requested at once, without warming the successor, and runs the checkpoints itself.
     #[arg(long)]
     no_estimate: bool,
+    /// Also prints the checks that have passed.
+    #[arg(long, short)]
+    verbose: bool,
     /// Prints JSON.
     #[arg(long)]
     json: bool,
@@ -84,15 +88,33 @@ pub(super) fn read_drain(text: &str) -> Result<Nanos, String> {
     }
 }
 
-fn read_moment(text: &str) -> Result<SystemTime, String> {
+pub(super) fn read_moment(text: &str) -> Result<SystemTime, String> {
     let now = SystemTime::now();
     moment_after(text, now).ok_or_else(|| {
-        format!("{text:?} is not a valid future time; use \"23:30\" or \"2026-05-17 23:30\", in UTC")
+        format!("{text:?} is not a valid future time; use \"23:30\" or \"YYYY-MM-DD 23:30\", in UTC or with an offset such as +02:00")
     })
 }
 
-/// Parses a time with optional seconds. A time without a date means its next occurrence.
+/// Parses a time with optional seconds and an optional offset from UTC. A time without a date means its next occurrence.
 fn moment_after(text: &str, now: SystemTime) -> Option<SystemTime> {
+    let sign_at = text.rfind(['+', '-']).filter(|at| text[..*at].contains(':'));
+    let Some((local, offset)) = sign_at.map(|at| text.split_at(at)) else {
+        return utc_moment_after(text, now);
+    };
+    let (hours, minutes) = offset[1..].split_once(':')?;
+    let (hours, minutes) = (
+        hours.parse::<u64>().ok().filter(|it| *it <= 14)?,
+        minutes.parse::<u64>().ok().filter(|it| *it < 60)?,
+    );
+    let length = Duration::from_mins(hours * 60 + minutes);
+    if offset.starts_with('+') {
+        Some(utc_moment_after(local, now + length)? - length)
+    } else {
+        Some(utc_moment_after(local, now - length)? + length)
+    }
+}
+
+fn utc_moment_after(text: &str, now: SystemTime) -> Option<SystemTime> {
     let text =
         if text.matches(':').count() == 1 { format!("{}:00", text.trim()) } else { text.trim().to_owned() };
     let read = |text: &str| {
@@ -120,7 +142,7 @@ pub fn run(args: &SwitchoverArgs) -> anyhow::Result<Exit> {
         if args.dry_run {
             return Ok(Exit::Ok);
         }
-        anstream::eprintln!("waiting until {} UTC", humantime::format_rfc3339_seconds(at));
+        pgfo_system::eprint_line!("waiting until {} UTC", humantime::format_rfc3339_seconds(at));
         while let Ok(left) = at.duration_since(SystemTime::now()) {
             // The system clock may be adjusted during the wait.
             std::thread::sleep(left.min(Duration::from_secs(1)));
@@ -141,7 +163,7 @@ pub(super) fn print_outcome(answer: &Answer, outcome: &Outcome, json: bool) -> s
                 let line = json!({ "changed": false, "primary": answer.primary, "given_up": why });
                 writeln!(pipe::stdout(), "{line}")?;
             }
-            anstream::eprintln!("pgfo: {} remains the primary: {why}", answer.primary);
+            pgfo_system::eprint_line!("pgfo: {} remains the primary: {why}", answer.primary);
             return Ok(Exit::Refused);
         }
         Err(unknown) => return Ok(unknown.report()),
@@ -158,7 +180,7 @@ pub(super) fn print_outcome(answer: &Answer, outcome: &Outcome, json: bool) -> s
     }
     let exit = writable::report(seen, json.then_some(document), &success)?;
     let Some(to) = answer.to.as_ref().filter(|to| *to != primary) else { return Ok(exit) };
-    anstream::eprintln!("pgfo: {primary} took over instead of {to}; `pgfo explain` shows why");
+    pgfo_system::eprint_line!("pgfo: {primary} took over instead of {to}; `pgfo explain` shows why");
     Ok(Exit::Degraded)
 }
 
@@ -174,12 +196,31 @@ fn asked<'a>(
         Ok(requested) => requested,
         Err(refusal) => return Ok(Err(refusal.report())),
     };
-    print_checks(&switchover.answer, dry_run, args.json)?;
+    print_checks(&switchover.answer, dry_run, Detail::of(args.json, args.verbose))?;
     Ok(if switchover.is_forbidden() { Err(Exit::Refused) } else { Ok(switchover) })
 }
 
-pub(super) fn print_checks(answer: &Answer, dry_run: bool, json: bool) -> std::io::Result<()> {
-    if json {
+/// How much of the checks to print.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detail {
+    /// The checks that need attention, and the estimates of a dry run.
+    Brief,
+    Verbose,
+    Json,
+}
+
+impl Detail {
+    pub(super) const fn of(json: bool, verbose: bool) -> Self {
+        match (json, verbose) {
+            (true, _) => Self::Json,
+            (false, true) => Self::Verbose,
+            (false, false) => Self::Brief,
+        }
+    }
+}
+
+pub(super) fn print_checks(answer: &Answer, dry_run: bool, detail: Detail) -> std::io::Result<()> {
+    if detail == Detail::Json {
         // The last line of a switchover that begins says what it has changed.
         let mut line = json!(answer);
         if dry_run || !answer.begins {
@@ -190,7 +231,9 @@ pub(super) fn print_checks(answer: &Answer, dry_run: bool, json: bool) -> std::i
     let mut out = pipe::stdout();
     let to = answer.to.as_deref().unwrap_or("(undecided)");
     writeln!(out, "switchover from {} (term {}) to {to}", answer.primary, answer.term)?;
-    for Check { check, says, forbids, note } in &answer.checks {
+    let is_estimate = |it: &Check| dry_run && [CACHE_CHECK, OUTAGE_CHECK].contains(&it.check.as_str());
+    let is_shown = |it: &&Check| detail == Detail::Verbose || it.forbids || it.note || is_estimate(it);
+    for Check { check, says, forbids, note } in answer.checks.iter().filter(is_shown) {
         let (style, mark) = match (forbids, note) {
             (true, _) => (anstyle::AnsiColor::Red, "no"),
             (_, true) => (anstyle::AnsiColor::Yellow, "!"),
@@ -207,6 +250,15 @@ pub(super) fn print_checks(answer: &Answer, dry_run: bool, json: bool) -> std::i
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_offset_applies_to_the_date_too() {
+        let utc = |text| humantime::parse_rfc3339(text).unwrap();
+        let now = utc("2027-01-09T23:00:00Z");
+        assert_eq!(moment_after("02:30+02:00", now), Some(utc("2027-01-10T00:30:00Z")));
+        assert_eq!(moment_after("2027-01-09 20:00 -05:00", now), Some(utc("2027-01-10T01:00:00Z")));
+        assert_eq!(moment_after("2027-01-10 00:30+02:00", now), None);
+    }
 
     #[test]
     fn a_time_is_the_next_one() {

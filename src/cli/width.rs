@@ -25,7 +25,7 @@ pub(crate) fn plain_table(header: impl Into<Row>) -> Table {
 pub fn wrapped(mark: &str, text: &str, width: usize) -> String {
     let indent = mark.chars().count();
     let (mut lines, mut used) = (mark.to_owned(), indent);
-    for unit in units(text, width.saturating_sub(indent)) {
+    for unit in units(&pgfo_system::advice::completed(text)) {
         let length = unit.chars().count();
         if used > indent && used + 1 + length > width {
             lines.push('\n');
@@ -41,9 +41,9 @@ pub fn wrapped(mark: &str, text: &str, width: usize) -> String {
     lines
 }
 
-/// Splits the text into unbreakable units: words, and commands in backticks that fit on one line. Commands stay whole because
-/// readers copy them.
-fn units(text: &str, room: usize) -> Vec<String> {
+/// Splits the text into unbreakable units: words, and commands in backticks. A command stays whole even if it is longer than a
+/// line, because readers paste it.
+fn units(text: &str) -> Vec<String> {
     let words: Vec<&str> = text.split_whitespace().collect();
     let has_one_tick = |word: &str| word.matches('`').count() % 2 == 1;
     let mut units = Vec::new();
@@ -51,7 +51,6 @@ fn units(text: &str, room: usize) -> Vec<String> {
     while let Some(first) = rest.first() {
         let closes = || rest[1..].iter().position(|word| has_one_tick(word));
         let command = has_one_tick(first).then(closes).flatten().map(|at| rest[..at + 2].join(" "));
-        let command = command.filter(|command| command.chars().count() <= room);
         rest = &rest[command.as_ref().map_or(1, |command| command.split(' ').count())..];
         units.push(command.unwrap_or_else(|| (*first).to_owned()));
     }
@@ -68,7 +67,7 @@ mod tests {
         let lines = wrapped("! ", text, 30);
         assert_eq!(lines, "! stopped; start it by\n  (`pgfo postgres start`\n  there), or see why");
         let lines = wrapped("- ", text, 18);
-        assert_eq!(lines, "- stopped; start\n  it by (`pgfo\n  postgres start`\n  there), or see\n  why");
+        assert_eq!(lines, "- stopped; start\n  it by\n  (`pgfo postgres start`\n  there), or see\n  why");
     }
 
     #[test]

@@ -19,6 +19,7 @@ use super::tags::{self, Tags};
 use super::units::ByteCount;
 use super::values;
 use super::vip::{self, VipAddress};
+use super::window::Window;
 use super::words::{
     Confirm, FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, RejoinMode, ReplicationMode,
     ReplicationPolicy,
@@ -180,6 +181,18 @@ table! {
         /// Sets how long a failover that may lose commits waits for [more WAL](asynchronous.md#every-copy-is-used) from the archive or
         /// from a stopped member. `"0s"` turns that search off.
         salvage_timeout: Nanos = implicit("3s"), values::wait, Live, Copied, Settable, Plain, NotToWitness;
+        /// Names the member that is meant to be the primary. An election ignores it. The status mentions another primary, and
+        /// `failover.return_window` makes pgfo [return to it](planned-work.md#a-preferred-primary).
+        preferred_primary: Option<String> = none, values::name, Live, DataMembers, Settable, Plain, NotToWitness;
+        /// Sets when pgfo may switch over to `failover.preferred_primary`: `"always"`, or times in UTC such as `"02:00-04:00"` or
+        /// `"Sat,Sun 23:00-01:00"`. If it is not set, pgfo never does.
+        return_window: Option<Window> = none, values::window, Live, DataMembers, Settable, Plain, NotToWitness;
+        /// Sets how long a member must have been sound before the primary returns to it, after maintenance or as the preferred primary.
+        return_after: Nanos = implicit("300s"), values::duration, Live, Copied, Settable, Plain, NotToWitness;
+        /// Controls whether the standby that a failover would promote [keeps the primary's hot blocks in memory](sizing.md#a-warm-successor).
+        warm: bool = implicit(true), values::boolean, Live, Copied, Settable, Plain, NotToWitness;
+        /// Limits the bytes per second that the standby reads for that. The minimum is `"32kB"`. A switchover ignores the limit.
+        warm_rate_max: ByteCount = implicit("64MB"), values::background_rate, Live, Copied, Settable, Plain, NotToWitness;
         /// Limits the time for `failover.validation_command`. A timeout counts as a veto. The default and the maximum are half of
         /// `failover.promote_timeout`.
         validation_timeout: Nanos = default("30s"), values::duration, Live, Copied, Settable, Plain, NotToWitness;
@@ -222,7 +235,7 @@ table! {
         period: Nanos = implicit("7d"), values::age => Toml::age, Live, Copied, Settable, Plain, NotToWitness;
         /// Limits the bytes per second that a standby compares in the background. The minimum is `"32kB"`. The primary reads as much
         /// for each standby.
-        rate_max: ByteCount = implicit("32MB"), values::verify_rate, Live, Copied, Settable, Plain, NotToWitness;
+        rate_max: ByteCount = implicit("32MB"), values::background_rate, Live, Copied, Settable, Plain, NotToWitness;
     }
 
     /// `[timing]`: the preset for the next five sections. The members compare the values that result from it.

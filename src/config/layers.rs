@@ -144,7 +144,6 @@ impl Config {
 mod tests {
     use super::*;
     use crate::{Override, ReplicationPolicy, check_synchronous_name};
-    use std::collections::BTreeMap;
 
     /// The file as release 0.3 writes it.
     const SAMPLE: &str = include_str!("../../tests/golden/overrides.json");
@@ -154,12 +153,14 @@ mod tests {
         policy: ReplicationPolicy::Strict,
         confirm: crate::Confirm::Any,
     };
-    const OVERRIDES: Overrides = Overrides {
-        replication: Override { edition: 3, value: Some(STRICT) },
-        timing: Override { edition: 1, value: Some(Preset::Fast) },
-        default_mode_applies: false,
-        settings: BTreeMap::new(),
-    };
+
+    fn strict_and_fast() -> Overrides {
+        Overrides {
+            replication: Override { edition: 3, value: Some(STRICT) },
+            timing: Override { edition: 1, value: Some(Preset::Fast) },
+            ..Overrides::default()
+        }
+    }
 
     #[test]
     fn the_recorded_override_of_confirm_opens() {
@@ -197,9 +198,9 @@ mod tests {
     fn the_stored_format_is_stable_and_outlives_the_log() {
         let dir = tempfile::tempdir().unwrap();
         let (log, file) = (dir.path().join("log"), dir.path().join("log.overrides.json"));
-        OVERRIDES.store(&log).unwrap();
+        strict_and_fast().store(&log).unwrap();
         assert_eq!(std::fs::read_to_string(&file).unwrap(), SAMPLE.trim_end());
-        assert_eq!(Overrides::read(&log).unwrap(), OVERRIDES);
+        assert_eq!(Overrides::read(&log).unwrap(), strict_and_fast());
         Overrides::default().store(&log).unwrap();
         assert!(!file.exists() && Overrides::read(&log).unwrap().is_empty());
     }
@@ -209,16 +210,23 @@ mod tests {
         let other = Overrides {
             replication: Override { edition: 3, value: Some(Replication::ASYNCHRONOUS) },
             timing: Override { edition: 2, value: None },
-            ..OVERRIDES
+            ..strict_and_fast()
         };
-        let merged = Overrides { replication: OVERRIDES.replication, timing: other.timing, ..OVERRIDES };
-        assert_eq!((OVERRIDES.merged(&other), other.merged(&OVERRIDES)), (merged.clone(), merged));
+        let merged = Overrides {
+            replication: strict_and_fast().replication,
+            timing: other.timing,
+            ..strict_and_fast()
+        };
+        assert_eq!(
+            (strict_and_fast().merged(&other), other.merged(&strict_and_fast())),
+            (merged.clone(), merged)
+        );
     }
 
     #[test]
     fn an_override_hides_the_file_until_it_is_reset() {
         let file = config("replication.mode = 'asynchronous'\ntiming.preset = 'tolerant'");
-        let set = file.with_overrides(&OVERRIDES);
+        let set = file.with_overrides(&strict_and_fast());
         assert_eq!((set.sync_policy(), set.rejoin.mode), (STRICT.sync_policy(3), RejoinMode::Rewind));
         let keys: Vec<_> = set.override_warnings().into_iter().map(|(key, _)| key).collect();
         assert_eq!((keys, set.lease.duration.as_millis()), (vec!["replication.mode", "timing.preset"], 700));
@@ -228,14 +236,14 @@ mod tests {
         let reset = set.with_overrides(&Overrides {
             replication: Override { edition: 4, value: None },
             timing: Override { edition: 2, value: None },
-            ..OVERRIDES
+            ..strict_and_fast()
         });
         assert_eq!((reset.effective(), reset.sync_policy().edition), (file.effective(), 4));
     }
 
     #[test]
     fn a_preset_that_would_fence_a_healthy_primary_is_not_applied() {
-        let set = config("heartbeat.interval = '1s'").with_overrides(&OVERRIDES);
+        let set = config("heartbeat.interval = '1s'").with_overrides(&strict_and_fast());
         assert_eq!((set.timing.preset, set.replication), (Preset::Default, STRICT));
         assert!(set.preset_conflict().unwrap().problem.contains("heartbeat.interval = \"1s\""));
     }

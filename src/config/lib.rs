@@ -9,6 +9,7 @@ mod command_line;
 mod conninfo;
 mod data_directory;
 mod diff;
+mod edition;
 mod effective;
 mod files;
 mod finding;
@@ -28,6 +29,7 @@ mod near_log;
 mod overrides;
 mod peer_address;
 mod placement;
+mod plans;
 mod pooler;
 mod preset;
 mod protected;
@@ -50,6 +52,7 @@ mod validate_vip;
 mod values;
 mod vip;
 mod wal_store;
+mod window;
 mod words;
 mod writer;
 
@@ -57,6 +60,7 @@ pub use cluster_settings::settable_key;
 pub use command_line::CommandLine;
 pub use conninfo::{Conninfo, ConninfoError, MASK};
 pub use diff::{Change, ReloadRefused, diff, reload_changes};
+pub use edition::Override;
 pub use effective::Effective;
 pub use files::HostCheck;
 pub use finding::ConfigFault as Trouble;
@@ -73,9 +77,10 @@ pub use listen::Listen;
 pub use membership::{MEMBERS_MAX, Membership};
 pub use moves::Moves;
 pub use near_log::places as places_near_log;
-pub use overrides::{FileChoices, Override, Overrides, TomlText};
+pub use overrides::{FileChoices, Overrides, TomlText};
 pub use peer_address::PeerAddress;
 pub use placement::{CLUSTERS, Placement, Unit};
+pub use plans::{JOBS_MAX, Job, JobAction, JobState, Maintenance, Plans};
 pub use preset::{Preset, STALL_SECONDS};
 pub use protected::Protected;
 pub use replication::check_synchronous_name;
@@ -88,6 +93,7 @@ pub use validate_times::LeaseTimes;
 pub use values::{ATTEMPTS_MAX, HTTP_PORT, INCIDENTS_MAX, PRIORITY_MAX, STANDBYS_MAX};
 pub use values::{is_name, is_network};
 pub use vip::VipAddress;
+pub use window::Window;
 pub use words::{
     Confirm, FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, RejoinMode, ReplicationMode,
     ReplicationPolicy,
@@ -285,7 +291,7 @@ pub fn read_copy_rate(text: &str) -> Result<ByteCount, String> {
 /// Parses a value of `verify.rate_max`.
 pub fn read_verify_rate(text: &str) -> Result<ByteCount, String> {
     units::parse_size(text)
-        .and_then(values::valid_verify_rate)
+        .and_then(values::valid_background_rate)
         .map_err(|fault| format!("{}: {}", fault.problem, fault.remedy))
 }
 

@@ -1,8 +1,10 @@
 //! The overrides: values that `pgfo replication`, `pgfo timing` and `pgfo set` have set for the whole cluster. The daemon cannot write the
 //! configuration file, so each member stores them next to its event log. They take precedence over the file.
 
+use super::edition::{Override, merge_entries};
 use super::keys::{Member, Replication};
 use super::near_log::{read_near_log, store_near_log};
+use super::plans::Plans;
 use super::preset::Preset;
 use super::reader::is_set;
 use super::table::{Key, Sent};
@@ -22,16 +24,6 @@ pub(super) const REPLICATION_KEYS: [&str; 4] =
 #[debug("TomlText")]
 pub struct TomlText(pub String);
 
-/// One override. The higher edition wins. Two commands that ran at the same time can have the same edition, and the greater
-/// value wins then.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Override<T> {
-    /// Increases with each command. It is 0 until the first one.
-    pub edition: u32,
-    /// `None` if the file applies.
-    pub value: Option<T>,
-}
-
 /// All overrides. This type is stored and sent as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -45,20 +37,18 @@ pub struct Overrides {
     /// The keys of `pgfo set`, each with its value in TOML. An empty value stands for a key that is not set.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, Override<TomlText>>,
+    #[serde(skip_serializing_if = "Plans::is_empty")]
+    pub plans: Plans,
 }
 
 impl Overrides {
     /// Returns the newer one of each override.
     #[must_use]
     pub fn merged(&self, other: &Self) -> Self {
-        let mut settings = self.settings.clone();
-        for (key, theirs) in &other.settings {
-            let ours = settings.entry(key.clone()).or_default();
-            *ours = theirs.max(ours).clone();
-        }
+        let settings = merge_entries(&self.settings, &other.settings);
         let (replication, timing) = (self.replication.max(other.replication), self.timing.max(other.timing));
         let default_mode_applies = self.default_mode_applies || other.default_mode_applies;
-        Self { replication, timing, default_mode_applies, settings }
+        Self { replication, timing, default_mode_applies, settings, plans: self.plans.merged(&other.plans) }
     }
 
     /// Returns the part that a witness may see.

@@ -39,6 +39,11 @@ impl Placement {
         if has_data { Self::Data(cluster.to_owned()) } else { Self::Witness(cluster.to_owned()) }
     }
 
+    /// Returns whether this host has a further member. A directory that cannot be read may have one.
+    pub fn has_further() -> bool {
+        pgfo_system::os::entries(Path::new(CLUSTERS)).map_or(true, |found| !found.is_empty())
+    }
+
     /// Returns the placement that the directory of a further member shows.
     pub fn of_directory(cluster: &str) -> Self {
         Self::further(cluster, Self::further(cluster, true).data_mark().exists())

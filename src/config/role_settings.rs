@@ -44,6 +44,12 @@ impl Config {
                 preferred_locations: self.failover.locations.clone(),
                 sync_policy: self.sync_policy(),
                 nosync: self.is_nosync(),
+                in_maintenance: self
+                    .overrides
+                    .plans
+                    .maintenance()
+                    .filter_map(|(name, _)| self.membership.id_of(name))
+                    .collect(),
                 salvage_timeout: self.failover.salvage_timeout,
                 suspend_max: self.fencing.suspend_max,
                 ..SettingsExtensions::default()

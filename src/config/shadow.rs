@@ -1,7 +1,7 @@
 //! The configuration for shadow mode, in which a daemon monitors and votes as usual but changes nothing.
 
+use super::edition::Override;
 use super::keys::Replication;
-use super::overrides::Override;
 use super::schema::Config;
 use super::words::RejoinMode;
 use pgfo_replay::Nanos;

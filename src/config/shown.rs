@@ -56,7 +56,7 @@ macro_rules! shown {
 shown! {
     bool, u8, u32 => |value| Some(Toml::plain(*value));
     String => |text| Some(Toml::plain(text.as_str()));
-    ByteCount, super::listen::Listen, PeerAddress, Preset, SocketAddr, VipAddress => |value| Some(Toml::plain(value.to_string()));
+    ByteCount, super::listen::Listen, PeerAddress, Preset, SocketAddr, VipAddress, super::window::Window => |value| Some(Toml::plain(value.to_string()));
     Nanos => |duration| Some(Toml::plain(duration_text(*duration)));
     PathBuf => |path| Some(Toml::plain(&*path.to_string_lossy()));
     CommandLine, Conninfo => |value| Some(Toml::secret(value.masked(), value.expose()));

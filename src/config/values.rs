@@ -121,19 +121,23 @@ pub(super) fn valid_copy_rate(rate: ByteCount) -> Result<ByteCount, ConfigFault>
     })
 }
 
-pub(super) fn verify_rate(value: &DeValue<'_>) -> Result<ByteCount, ConfigFault> {
-    size(value).and_then(valid_verify_rate)
+pub(super) fn background_rate(value: &DeValue<'_>) -> Result<ByteCount, ConfigFault> {
+    size(value).and_then(valid_background_rate)
 }
 
-pub(super) fn valid_verify_rate(rate: ByteCount) -> Result<ByteCount, ConfigFault> {
+pub(super) fn valid_background_rate(rate: ByteCount) -> Result<ByteCount, ConfigFault> {
     const LEAST: ByteCount = ByteCount(32 << 10);
     let too_low = || {
         ConfigFault::new(
-            format!("a comparison at {rate} per second would hardly advance"),
+            format!("reading at {rate} per second would hardly advance"),
             format!("write at least {LEAST}"),
         )
     };
     (rate.0 >= LEAST.0).then_some(rate).ok_or_else(too_low)
+}
+
+pub(super) fn window(value: &DeValue<'_>) -> Result<super::window::Window, ConfigFault> {
+    text(value, "write a window in quotes, such as \"02:00-04:00\"")?.parse()
 }
 
 pub(super) fn boolean(value: &DeValue<'_>) -> Result<bool, ConfigFault> {

@@ -1,6 +1,7 @@
 //! The service. It starts the actors, answers requests and stops cleanly. The core decides about failover.
 
 mod assessment;
+mod authority;
 mod awaited;
 mod calls;
 mod certificate;
@@ -22,6 +23,7 @@ mod matrix;
 mod member_list;
 mod member_state;
 mod overrides;
+mod plans;
 mod poolers;
 mod record_log;
 mod refusals;
@@ -39,6 +41,7 @@ mod timelines;
 mod trial;
 mod verification;
 mod wal_store;
+mod warming;
 
 use anyhow::Context as _;
 use pgfo_config::{Config, Warning};

@@ -279,10 +279,13 @@ fn in_force(view: &MemberView) -> InForce {
 
 /// Returns whether a member is expected to become a synchronous standby without the operator's help.
 fn is_able_to_confirm(view: &MemberView, member: MemberId) -> bool {
-    view.heartbeat(member).is_some_and(|heartbeat| {
-        let receives = view.settings.is_witness(member) || heartbeat.postgres.is_some_and(|it| it.streaming);
-        receives && matches!(heartbeat.extensions.sync.obstacle, None | Some(SyncObstacle::MayHaveGoneBack))
-    })
+    !view.settings.is_in_maintenance(member)
+        && view.heartbeat(member).is_some_and(|heartbeat| {
+            let receives =
+                view.settings.is_witness(member) || heartbeat.postgres.is_some_and(|it| it.streaming);
+            receives
+                && matches!(heartbeat.extensions.sync.obstacle, None | Some(SyncObstacle::MayHaveGoneBack))
+        })
 }
 
 /// Offers this member's overrides to another member.

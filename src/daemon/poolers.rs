@@ -7,6 +7,7 @@ use pgfo_api::switchover::{Check, POOLER_CHECK};
 use pgfo_core::MemberView;
 use pgfo_events::MemberId;
 use pgfo_postgres::pooler::{Pooler, Trouble, prove};
+use pgfo_system::advice::for_hosts;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -107,8 +108,9 @@ fn judge(
     dry_run: bool,
 ) -> Vec<Check> {
     let lacking = old.keys().filter(|address| !new.contains_key(*address));
-    let lacking =
-        lacking.map(|address| Check::forbids(POOLER_CHECK, format!("{}; {ADD_SECTION}", lacks(to, address))));
+    let lacking = lacking.map(|address| {
+        Check::forbids(POOLER_CHECK, for_hosts(&format!("{}; {ADD_SECTION}", lacks(to, address)), to))
+    });
     let check = |(address, theirs): (&String, &Listed)| {
         let own = old.get(address);
         let (text, forbids) = match (&theirs.trouble, own.and_then(|own| own.wrong_files.get(to))) {

@@ -113,10 +113,16 @@ crate::extensions! {
         7 => suspend_max: Nanos,
         /// How long a failover waits for a source of more WAL, or 0 if it asks none (E20).
         8 => salvage_timeout: Nanos,
+        /// The members that an operator has declared away (E5, Q7).
+        9 => in_maintenance: Vec<MemberId>,
     }
 }
 
 impl Settings {
+    pub fn is_in_maintenance(&self, member: MemberId) -> bool {
+        self.extensions.in_maintenance.contains(&member)
+    }
+
     /// Returns whether these are the settings of a daemon in shadow mode.
     pub fn is_shadow(&self) -> bool {
         self.extensions.shadow || strip_shadow_suffix(&self.cluster).is_some()

@@ -55,7 +55,7 @@ pub fn all() -> anyhow::Result<Vec<HostMember>> {
     Ok(placements.into_iter().filter_map(HostMember::at).collect())
 }
 
-/// Returns whether one of the members is a further data member. No member is then the obvious one for a command.
+/// Returns whether one of the members is a further data member.
 pub fn has_further_data(members: &[HostMember]) -> bool {
     members.iter().any(|it| matches!(it.placement, Placement::Data(_)))
 }

@@ -36,6 +36,7 @@ pub fn describe_settings_changes(old: &Settings, new: &Settings) -> Vec<String> 
                 nosync,
                 suspend_max,
                 salvage_timeout,
+                in_maintenance,
                 unknown: _,
             },
     } = new;
@@ -54,6 +55,10 @@ pub fn describe_settings_changes(old: &Settings, new: &Settings) -> Vec<String> 
             &list(preferred_locations),
         );
     }
+    let names = |members: &[pgfo_events::MemberId]| {
+        list(&Vec::from_iter(members.iter().map(|it| new.name(*it).to_owned())))
+    };
+    changes.add("members in maintenance", &names(&old.extensions.in_maintenance), &names(in_maintenance));
     changes.add("failover.lag_max", &bytes(old.lag_bytes_max), &bytes(*lag_bytes_max));
     for (name, before, after) in [
         ("heartbeat.interval", old.heartbeat_interval, *heartbeat_interval),

@@ -31,7 +31,9 @@ pub fn entries(priority: Priority, text: &str) -> String {
 
 /// Prints a message on standard error, with its priority if that is the journal.
 pub fn report(priority: Priority, message: impl Display) {
-    let text = if is_stderr() { entries(priority, &message.to_string()) } else { format!("{message}\n") };
+    let message = message.to_string();
+    let message = crate::advice::completed(&message);
+    let text = if is_stderr() { entries(priority, &message) } else { format!("{message}\n") };
     // A single write keeps the text intact while another thread also writes. If standard error is closed, the error cannot be
     // reported anywhere.
     let _ignored = anstream::stderr().write_all(text.as_bytes());

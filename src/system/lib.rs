@@ -1,5 +1,6 @@
 //! System calls, the control socket, and the files of PostgreSQL that several layers read.
 
+pub mod advice;
 pub mod allocator;
 pub mod blocking;
 pub mod control;
@@ -12,6 +13,7 @@ pub mod limited;
 pub mod links;
 pub mod names;
 pub mod os;
+pub mod page_cache;
 pub mod proc;
 pub mod program;
 pub mod raw_text;

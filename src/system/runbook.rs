@@ -6,6 +6,16 @@ use std::fmt;
 /// The path of the runbook in the Debian package.
 pub const PAGE: &str = "/usr/share/doc/pgfo/runbook.md";
 
+/// Returns the anchor that a Markdown viewer gives a heading.
+pub fn anchor(heading: &str) -> String {
+    heading
+        .to_lowercase()
+        .replace(' ', "-")
+        .chars()
+        .filter(|c| c.is_alphanumeric() || "-_".contains(*c))
+        .collect()
+}
+
 macro_rules! headings {
     ($($name:ident = $kind:literal, $text:literal;)*) => {
         /// A heading of the runbook.
@@ -83,6 +93,8 @@ headings! {
     ArchiveIncomplete = "archive-incomplete", "The WAL archive is incomplete";
     LogicalSlotAtRisk = "logical-slot-at-risk", "A logical replication slot needs attention";
     CertificateExpires = "certificate-expires", "A certificate expires";
+    PrimaryInMaintenance = "primary-in-maintenance", "The primary is in maintenance";
+    JobSkipped = "job-skipped", "A scheduled job was skipped";
     RotationUnfinished = "rotation-unfinished", "A rotation is unfinished";
     UpgradeUnfinished = "upgrade-unfinished", "A major upgrade is unfinished";
     MigrationUnfinished = "migration-unfinished", "A migration is unfinished";

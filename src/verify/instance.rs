@@ -263,7 +263,7 @@ impl Instance {
         self.on_thread(move || work(&LocalWal::open(&data_dir, system_id, timeline)?)).await
     }
 
-    async fn on_thread<T: Send + 'static>(
+    pub(crate) async fn on_thread<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
     ) -> anyhow::Result<T> {
@@ -276,7 +276,7 @@ impl Instance {
     }
 
     /// Returns a session that is closed soon after its last use.
-    async fn session(&self) -> anyhow::Result<Arc<Link>> {
+    pub(crate) async fn session(&self) -> anyhow::Result<Arc<Link>> {
         let session = || self.shared.session.lock().unwrap_or_else(PoisonError::into_inner);
         let open = session().upgrade().filter(|link| !link.is_closed());
         let link = match open {

@@ -42,6 +42,7 @@ mod lock_files;
 mod log_lost;
 mod logical_consumers;
 mod logical_slots;
+mod maintenance;
 mod major_upgrade;
 mod major_upgrade_logical;
 mod member_slots;

@@ -73,7 +73,7 @@ fn a_long_checkpoint_is_shown_and_can_be_given_up_without_an_outage() {
     assert!(status["pause"].is_null() && status["switchover"].is_null(), "{status}");
 
     assert!(primary.signal_titled(&["checkpointer"], Signal::CONT).unwrap());
-    let (code, text) = switch_over(standby, &[]);
+    let (code, text) = switch_over(standby, &["--verbose"]);
     assert!(code == 0 && text.contains("writes will stop for about") && !text.contains("forced"), "{text}");
     assert_eq!(standby.query_one("SELECT count(*) FROM kept").unwrap(), "1");
     cluster.wait_streaming(standby, 1, within(30)).unwrap();

@@ -59,7 +59,7 @@ fn a_switchover_asks_the_successor_and_warns_of_what_it_breaks() {
     let [one, two, three] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
     // The former primary restarts with Debian's `cluster_name`.
     one.query("ALTER SYSTEM SET cluster_name = '15/main'").unwrap();
-    let to_node2 = ["switchover", "--to", "node2", "--dry-run"];
+    let to_node2 = ["switchover", "--to", "node2", "--dry-run", "--verbose"];
     await_output(&cluster, one, &to_node2, 0, "there is no unlogged table");
 
     one.query("CREATE UNLOGGED TABLE staging (id serial); INSERT INTO staging DEFAULT VALUES").unwrap();

@@ -38,7 +38,7 @@ fn a_logical_failover_slot_is_kept() {
     let copied = cluster.wait_until("the slot to be copied", within(20), || {
         old.query("SELECT pg_log_standby_snapshot()").unwrap();
         old.query("SELECT count(*) FROM pg_logical_slot_get_changes('reader', NULL, NULL)").unwrap();
-        let (code, text) = switch_over(old, &["--dry-run"]);
+        let (code, text) = switch_over(old, &["--dry-run", "--verbose"]);
         if code == 0 && text.contains("node2 has the failover slots reader") { Ok(()) } else { Err(text) }
     });
     copied.unwrap();

@@ -377,7 +377,7 @@ fn a_standby_that_lost_a_table_is_passed_over_until_it_is_rebuilt() {
     wait_member(&cluster, (damaged, "node2"), "able to vote", within(30), |it| {
         it["able"] == true && it["state"] == "streaming"
     });
-    await_fault(&cluster, damaged, "run `pgfo rejoin --rebuild` on node2");
+    await_fault(&cluster, damaged, "run `pgfo rejoin node2 --rebuild`");
     primary.kill_node().unwrap();
     assert_eq!(cluster.wait_primary(Some("node1"), within(30)).unwrap().name(), "node3");
 
@@ -407,14 +407,14 @@ fn a_damaged_primary_is_named_and_its_standby_may_take_over() {
     await_fault(
         &cluster,
         primary,
-        "run `pgfo switchover --to node2`; then run `pgfo rejoin --rebuild` on node1",
+        "run `pgfo switchover --to node2`; then run `pgfo rejoin node1 --rebuild`",
     );
     for command in ["rejoin node2 --rebuild", "rejoin node2 --rebuild --dry-run"] {
         assert!(expect(primary, command, 5).contains("with damaged data of the primary"));
     }
 
     expect(primary, "switchover --to node2", 0);
-    await_fault(&cluster, standby, "; run `pgfo rejoin --rebuild` on node1");
+    await_fault(&cluster, standby, "; run `pgfo rejoin node1 --rebuild`");
     expect(primary, "rejoin --rebuild", 0);
     cluster.wait_healthy(within(60)).unwrap();
     verify(standby, 0);

@@ -1,70 +1,85 @@
-//! The recipe in `docs/sizing.md` warms the cache of a successor.
+//! The successor keeps the primary's hot blocks in its page cache. `fincore` measures that independently of pgfo.
 
-use crate::support::switchover::{ready, switch_over};
-use crate::support::{self, within};
+use crate::support::switchover::ready;
+use crate::support::{self, expect, within};
 use pgfo_lab::testbed::Node;
-use serde_json::Value;
+use rustix::fs::{Advice, fadvise};
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Returns the page's first block of code in this language.
-fn block(language: &str) -> &'static str {
-    let (_, rest) = include_str!("../../docs/sizing.md").split_once(&format!("```{language}\n")).unwrap();
-    rest.split_once("```").unwrap().0
+/// Moves a member's empty tablespace to `disk`.
+fn move_tablespace(node: &Node, disk: &Path) {
+    let oid = node.query_one("SELECT oid FROM pg_tablespace WHERE spcname = 'disk'").unwrap();
+    let (link, place) = (node.data_directory().unwrap().join("pg_tblspc").join(oid), disk.join(node.name()));
+    assert!(Command::new("mv").arg(&link).arg(&place).status().unwrap().success());
+    std::os::unix::fs::symlink(place, link).unwrap();
 }
 
-/// Reads the table `hot`, and returns how many of its blocks were in the shared buffers and how many were not.
-fn hits_and_misses(node: &Node) -> (u64, u64) {
-    let plan = node.query_one("EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) SELECT FROM hot").unwrap();
-    let plan = &serde_json::from_str::<Value>(&plan).unwrap()[0]["Plan"];
-    (plan["Shared Hit Blocks"].as_u64().unwrap(), plan["Shared Read Blocks"].as_u64().unwrap())
+fn table_file(node: &Node) -> PathBuf {
+    node.data_directory().unwrap().join(node.query_one("SELECT pg_relation_filepath('hot')").unwrap())
+}
+
+fn cached_percent(file: &Path) -> u64 {
+    let output =
+        Command::new("fincore").args(["--bytes", "--noheadings", "--output=RES"]).arg(file).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let cached: u64 = String::from_utf8(output.stdout).unwrap().trim().parse().unwrap();
+    cached * 100 / file.metadata().unwrap().len()
+}
+
+fn evict(file: &Path) {
+    let opened = std::fs::File::open(file).unwrap();
+    opened.sync_all().unwrap();
+    fadvise(&opened, 0, None, Advice::DontNeed).unwrap();
+    assert!(cached_percent(file) < 25, "{} stays in memory: /var/tmp must be on a disk", file.display());
 }
 
 #[test]
-fn only_a_warmed_successor_has_the_hot_table_in_its_cache() {
-    // The table is frozen before the standbys are copied, so no WAL record brings it into their buffers.
-    let builder = support::cluster_with_daemons()
-        .setting("autovacuum = off")
-        .setup_sql("CREATE TABLE hot AS SELECT repeat('x', 1900) FROM generate_series(1, 4 * 300)")
-        .setup_sql("VACUUM FREEZE hot");
-    let cluster = support::healthy(builder);
-    let [old, warm, cold] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
-    let databases = ["template1", "postgres"];
-    for database in databases {
-        old.session_in(database).unwrap().query(block("sql"), std::time::Duration::from_secs(60)).unwrap();
-    }
-    old.query("CREATE TABLE shorter AS SELECT 1 n; CREATE UNLOGGED TABLE unlogged AS SELECT 1").unwrap();
-    let await_true = |sql: &str| {
-        let is_true = || match warm.query_one(sql) {
-            Ok(answer) if answer == "t" => Ok(()),
-            other => Err(format!("{other:?}")),
-        };
-        cluster.wait_until(sql, within(10), is_true).unwrap();
-    };
-    await_true("SELECT to_regclass('shorter') IS NOT NULL");
-    let (hits, blocks) = hits_and_misses(old);
-    assert!(hits == 0 && blocks >= 300, "{hits} hits, {blocks} misses");
-
-    // The primary now caches a relation and blocks that the standby lacks, as if they had just been dropped and truncated.
-    await_true("SELECT pg_wal_replay_pause() IS NOT NULL AND pg_get_wal_replay_pause_state() = 'paused'");
-    old.query("CREATE TABLE missing AS SELECT 1; INSERT INTO shorter SELECT generate_series(1, 2000)")
+fn the_successor_loads_the_hot_blocks_in_a_switchover_and_in_the_background() {
+    // The sandbox may be on a tmpfs, from which nothing can be evicted.
+    let disk = tempfile::tempdir_in("/var/tmp").unwrap();
+    // A scan keeps a table in the shared buffers only if it fills less than a quarter of them.
+    let builder = support::quick_cluster().data(2).witness(1).setting("shared_buffers = 128MB");
+    let cluster =
+        support::healthy(builder.setting("autovacuum = off").setting("allow_in_place_tablespaces = on"));
+    let [one, two] = ["node1", "node2"].map(|name| cluster.node(name));
+    // The comparison of the data would also read the table.
+    expect(one, "set failover.warm_rate_max=32kB verify.background=false", 0);
+    one.query("CREATE TABLESPACE disk LOCATION ''").unwrap();
+    support::checkpoint(one, two);
+    cluster.sandbox().user().own(disk.path()).unwrap();
+    [one, two].into_iter().for_each(|node| move_tablespace(node, disk.path()));
+    one.query("CREATE TABLE hot TABLESPACE disk AS SELECT repeat('x', 1900) FROM generate_series(1, 10000)")
         .unwrap();
-    let address =
-        |node: &Node| format!("host=127.0.0.1 port={} user=postgres", node.postgres_port().unwrap());
-    let output = Command::new("bash")
-        .args(["-c", block("bash"), "warm-cache", &address(old), &address(warm)])
-        .args(databases)
-        .env("PATH", format!("{}:/usr/bin:/bin", cluster.sandbox().postgres().dir().display()))
-        .output()
-        .unwrap();
-    assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
-    warm.query("SELECT pg_wal_replay_resume()").unwrap();
-    old.query("DROP TABLE unlogged").unwrap();
+    one.query("VACUUM FREEZE hot").unwrap();
+    support::checkpoint(one, two);
+    let [first, second] = [one, two].map(table_file);
 
-    for (from, to, expected) in [(old, warm, (blocks, 0)), (warm, cold, (0, blocks))] {
-        ready(from, to.name());
-        let (code, text) = switch_over(from, &["--to", to.name(), "--drain", "0"]);
-        assert_eq!(code, 0, "{text}");
-        assert_eq!(hits_and_misses(to), expected, "on {}", to.name());
-    }
+    // The catalogs, which are warm, are almost half of the hot data.
+    evict(&second);
+    let text = Vec::from_iter(ready(one, "node2").split_whitespace()).join(" ");
+    let (before, _) = text.split_once("% of the primary's").expect(&text);
+    let percent: u8 = before.rsplit_once("node2 has ").expect(&text).1.parse().unwrap();
+    assert!(percent < 75 && cached_percent(&second) < 50, "{}% is cached: {text}", cached_percent(&second));
+    // A primary warms nothing, and the rate limit would allow this much only in ten minutes.
+    let text = expect(one, "switchover --to node2 --drain 0", 0);
+    assert!(cached_percent(&second) >= 95, "{}% is cached: {text}", cached_percent(&second));
+
+    // Only pg_buffercache can tell that the table is hot now.
+    cluster.wait_healthy(within(20)).unwrap();
+    two.query("CREATE EXTENSION pg_buffercache; SELECT count(*) FROM hot").unwrap();
+    support::checkpoint(two, one);
+    evict(&second);
+    evict(&first);
+    expect(two, "set failover.warm_rate_max=64MB", 0);
+    let loaded = cluster.wait_until("node1 to load the table", within(20), || match cached_percent(&first) {
+        95.. => Ok(()),
+        percent => Err(format!("{percent}% is cached")),
+    });
+    loaded.unwrap();
+    assert!(cached_percent(&second) < 50, "the primary has read the table again");
+    support::wait_member(&cluster, (two, "node1"), "warm", within(20), |it| {
+        it["warmth"]["warm_bytes"].as_u64() > Some(19_000_000)
+    });
     support::finish(cluster);
 }

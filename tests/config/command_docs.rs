@@ -225,3 +225,22 @@ fn every_advised_command_line_is_accepted() {
         assert!(error.contains("/nonexistent/pgfo.toml") && !error.contains("Usage:"), "{action:?}: {error}");
     }
 }
+
+/// The completion of advice knows the commands without asking clap.
+#[test]
+fn advice_gets_only_options_that_its_command_has() {
+    let top = help(&[]);
+    for name in listed(&top) {
+        let own = help(&[name]);
+        let actions = Vec::from_iter(subcommands(&own).into_iter().map(|action| vec![name, action]));
+        for command in if actions.is_empty() { vec![vec![name]] } else { actions } {
+            let advice = format!("`pgfo {} --option`", command.join(" "));
+            let completed =
+                pgfo_system::advice::for_hosts(&pgfo_system::advice::for_cluster(&advice, "shop"), "node1");
+            let text = help(&command);
+            let has = |option: &str| text.lines().any(|line| line.trim_start().starts_with(option));
+            assert_eq!(completed.contains("--on "), has("--on "), "{command:?}");
+            assert!(!completed.contains("--cluster ") || has("--cluster "), "{command:?}");
+        }
+    }
+}

@@ -2,13 +2,17 @@
 
 use crate::hosts::{Hosts, Layout};
 use crate::support::{HEALTHY_WITHIN, NODES, carry, refused};
+use pgfo_lab::testbed::Deadline;
 use std::path::Path;
+use std::time::Duration;
 
 /// Each cluster with its virtual address and PostgreSQL's port.
 const CLUSTERS: [(&str, &str, u16); 3] =
     [("a", "10.0.0.101", 5432), ("b", "10.0.0.102", 5433), ("c", "10.0.0.103", 5434)];
 const OPTIONS: &str = "--replication quorum --accept-changes --yes";
 const PRIMARIES: &str = "pgfo status --all-clusters --json | jq -r '[.clusters[] | .cluster + \":\" + .primary] | sort | join(\" \")'";
+/// Prints one line for each series of an expression.
+const QUERY: &str = "promtool query instant http://127.0.0.1:9090";
 
 struct Shared {
     hosts: Hosts,
@@ -143,12 +147,30 @@ impl Shared {
         self.join("node1", "b", "node3", "", "");
         if !has_witness {
             self.join("node1", "a", "node3", " --witness --keep-wal", "");
+            self.paste_remedy();
         }
         self.create_instance("node3", 17, "c", 5434);
         self.init("node3", 2, "--http=8010");
         self.join("node3", "c", "node1", "", "");
         self.join("node3", "c", "node2", "", "");
         self.await_healthy();
+    }
+
+    /// Pastes a remedy for a on node3, whose first member belongs to b, and whose only further member is a's witness.
+    fn paste_remedy(&self) {
+        let hosts = &self.hosts;
+        let is_paused =
+            |cluster: &str| format!("pgfo status --cluster {cluster} --json | jq -e '.paused != null'");
+        for cluster in ["a", "b"] {
+            hosts.await_run("node1", "paused", &format!("pgfo pause --cluster {cluster}"), HEALTHY_WITHIN);
+            hosts.await_run("node3", "told of the pause", &is_paused(cluster), HEALTHY_WITHIN);
+        }
+        refused(hosts, "node3", "pgfo resume", 2, "--cluster NAME: this host's clusters are");
+        let remedy = hosts.run("node1", "pgfo status --cluster a | grep -o 'pgfo resume[^`]*' | sort -u");
+        assert_eq!(remedy, "pgfo resume --cluster a");
+        hosts.run("node3", &remedy);
+        hosts.await_run("node1", "resumed", &is_paused("a").replace("!=", "=="), HEALTHY_WITHIN);
+        hosts.run("node1", &format!("{}; pgfo resume --cluster b", is_paused("b")));
     }
 
     fn await_healthy(&self) {
@@ -166,9 +188,13 @@ impl Shared {
     /// Starts a client that writes through a cluster's virtual address, to a file with the cluster's name.
     fn start_writer(&self, number: usize) {
         let (cluster, vip, port) = CLUSTERS[number];
+        self.start_writer_at(cluster, vip, port);
+    }
+
+    fn start_writer_at(&self, cluster: &str, host: &str, port: u16) {
         let program = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/hosts/writer.py"));
         self.hosts.copy(program, "app", "/root/writer.py");
-        let writer = format!("/var/cache/pgfo/patroni/bin/python /root/writer.py 'host={vip} port={port}'");
+        let writer = format!("/var/cache/pgfo/patroni/bin/python /root/writer.py 'host={host} port={port}'");
         self.hosts.run(
             "app",
             &format!("touch {cluster}; systemd-run -p StandardOutput=append:/root/{cluster} {writer}"),
@@ -418,4 +444,115 @@ fn clusters_are_maintained_one_by_one_in_debians_layout() {
 #[ignore = "takes long: run `make test-long`"]
 fn clusters_are_maintained_one_by_one_in_the_rpm_layout() {
     maintain(Layout::Rpm);
+}
+
+/// The steps of a patch night. PgBouncer and Prometheus run on the host `app`.
+impl Shared {
+    /// Starts a PgBouncer for one cluster, which sees its own directory as /etc/pgbouncer, and a client that writes through it.
+    fn start_pooled_writer(&self, cluster: &str, port: u16) {
+        let (root, pooler_port) = (format!("/srv/shared/{cluster}"), port + 1000);
+        let files = format!(
+            r#"mkdir -p {root}/etc/pgbouncer; cd {root}/etc/pgbouncer; echo '"postgres" "TOPSECRET"' > userlist.txt
+            printf '%s\n' '[databases]' 'postgres = host=10.0.0.1 port={port}' '[pgbouncer]' 'listen_addr = *' 'listen_port = {pooler_port}' \
+              'auth_type = scram-sha-256' 'auth_file = /etc/pgbouncer/userlist.txt' 'pool_mode = transaction' > pgbouncer.ini
+            chown -R postgres: ."#
+        );
+        self.hosts.run("app", &files);
+        self.pgfo("node1", &format!("set --cluster {cluster} pooler=10.0.0.20:{pooler_port}"));
+        self.pgfo("node1", &format!("pgbouncer --cluster {cluster} --root {root}"));
+        let unit = format!("-p User=postgres -p BindPaths={root}/etc/pgbouncer:/etc/pgbouncer");
+        self.hosts
+            .run("app", &format!("systemd-run {unit} /usr/sbin/pgbouncer /etc/pgbouncer/pgbouncer.ini"));
+        self.start_writer_at(cluster, "10.0.0.20", pooler_port);
+    }
+
+    /// Starts Prometheus with the shipped rules, whose delays are shorter than a host's time in [`Self::shut_down`].
+    fn start_prometheus(&self) {
+        let rules = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/contrib/prometheus/alerts.yml"));
+        self.hosts.copy(rules, "app", "/root/alerts.yml");
+        let script = "sed -Ei 's/^( +for:) .*/\\1 8s/' alerts.yml
+            targets=$(printf '\"%s\",' 10.0.0.{1,2,3}:{8008,8009,8010})
+            printf '%s\\n' 'global: {scrape_interval: 2s, evaluation_interval: 2s}' 'rule_files: [alerts.yml]' \
+              \"scrape_configs: [{job_name: pgfo, static_configs: [{targets: [${targets%,}]}]}]\" > prometheus.yml
+            systemd-run prometheus --config.file=/root/prometheus.yml --storage.tsdb.path=/root/data --web.listen-address=127.0.0.1:9090";
+        self.hosts.run("app", script);
+        self.await_series("sum(pgfo_daemon_up) == 9");
+    }
+
+    fn await_series(&self, expression: &str) {
+        self.hosts.await_run("app", expression, &format!("{QUERY} '{expression}' | grep ."), HEALTHY_WITHIN);
+    }
+
+    /// Waits until the status of each cluster on `host` satisfies a condition of `jq`.
+    fn await_statuses(&self, host: &str, what: &str, condition: &str) {
+        let script = format!(
+            "for cluster in a b c; do
+               pgfo status --cluster $cluster --json > status || true; jq -c '.schedule, .faults' status; jq -en 'input | {condition}' status
+             done"
+        );
+        self.hosts.await_run(host, what, &script, HEALTHY_WITHIN);
+    }
+
+    fn begin_maintenance(&self, host: &str, options: &str) {
+        self.pgfo(host, &format!("maintenance begin --all-clusters --for 10m --return {options}"));
+        let is_declared = format!(r#"any(.members[]; .name == "{host}" and .maintenance != null)"#);
+        let has_begun = format!(r#"{is_declared} and all(.schedule[]; .state.kind != "running")"#);
+        self.await_statuses(host, "in maintenance", &has_begun);
+    }
+
+    /// Runs the first half of a clean reboot, and waits until the host has been down for long enough to fire an alert.
+    fn shut_down(&mut self, host: &str) {
+        let (_, address, systemd) = self.hosts.processes().find(|(name, ..)| *name == host).unwrap();
+        let (systemd, deadline) = (Path::new("/proc").join(systemd), Deadline::after(HEALTHY_WITHIN));
+        // The shutdown may end the command.
+        let output = self.hosts.try_run(host, "systemctl reboot");
+        while systemd.exists() {
+            assert!(!deadline.has_passed(), "{host} does not shut down: {output:?}");
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        self.hosts.kill(host);
+        self.await_series(&format!(r#"max(max_over_time(up{{instance=~"{address}:.*"}}[14s])) == 0"#));
+    }
+}
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn a_patch_night_pages_nobody_unless_a_second_host_is_lost() {
+    let mut shared = Shared::boot([Layout::Debian; 3]);
+    // As the first member of its host, the witness has an HTTP server too.
+    shared.join("node1", "a", "node3", " --witness --keep-wal", "");
+    shared.add_clusters(true);
+    for (cluster, _, port) in CLUSTERS {
+        shared.pgfo("node1", &format!("set --cluster {cluster} failover.return_after=2s"));
+        shared.start_pooled_writer(cluster, port);
+    }
+    shared.await_healthy();
+    shared.start_prometheus();
+    let primaries = shared.hosts.run("node1", PRIMARIES);
+    let first_lines = CLUSTERS.map(|(cluster, ..)| (cluster, shared.await_write(cluster)));
+
+    for host in NODES {
+        let at = if host == "node3" { r#"--at "$(date -ud '15 seconds' '+%F %T')""# } else { "" };
+        shared.begin_maintenance(host, at);
+        shared.shut_down(host);
+        shared.hosts.boot_one(host);
+        let is_over = r#"all(.members[]; .maintenance == null) and all(.schedule[]; .state.kind == "done")"#;
+        shared.await_statuses(host, "back from its maintenance", is_over);
+        shared.await_healthy();
+        assert_eq!(shared.hosts.run(host, PRIMARIES), primaries, "after the reboot of {host}");
+    }
+    let critical = r#"ALERTS{alertstate="firing",severity="critical"}"#;
+    assert_eq!(shared.hosts.run("app", &format!("{QUERY} 'count_over_time({critical}[1h])'")), "");
+    for (cluster, first) in first_lines {
+        let errors =
+            format!("awk 'NR >= {first} && NR <= {} && /error/' {cluster}", shared.await_write(cluster));
+        assert_eq!(shared.hosts.run("app", &errors), "", "{cluster}");
+    }
+
+    shared.begin_maintenance("node2", "");
+    shared.shut_down("node2");
+    shared.hosts.kill("node1");
+    shared.await_series(
+        r#"count(ALERTS{alertstate="firing",severity="critical",alertname="PgfoNoPrimary"}) == 3"#,
+    );
 }

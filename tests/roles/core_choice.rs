@@ -386,11 +386,12 @@ fn the_relation_agrees_with_the_records() {
 fn each_preference_outweighs_all_later_ones() {
     type Handicap = fn(&mut WalCopy);
     let replay = ReplayState { timeline: None, replayed: Lsn(2), backlog_bytes: 0, is_late: false };
-    let list: [(Criterion, Handicap); 11] = [
+    let list: [(Criterion, Handicap); 12] = [
         (Criterion::Serves, |it| (it.merit.failed_as_successor, it.merit.failed_in) = (true, Term(2))),
         (Criterion::SoundData, |it| it.merit.data = DataVerdict::Differs),
         (Criterion::CheckedData, |it| it.merit.data = it.merit.data.max(DataVerdict::Unchecked)),
         (Criterion::Serves, |it| it.merit.failed_in = Term(1)),
+        (Criterion::Stays, |it| it.merit.is_in_maintenance = true),
         (Criterion::Reachable, |it| it.merit.is_hard_to_reach = true),
         (Criterion::Location, |it| it.merit.preference.location_rank = 0),
         (Criterion::LogicalSlots, |it| it.merit.missing_slots = 1),

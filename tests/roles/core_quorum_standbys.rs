@@ -401,3 +401,14 @@ fn a_standing_has_details_only_while_quorum_commit_is_on() {
         SyncStanding { policy: ASYNCHRONOUS, ..SyncStanding::default() }
     );
 }
+
+#[test]
+fn a_member_in_maintenance_confirms_only_if_strict_commits_would_otherwise_wait() {
+    for (policy, last_resort) in [(AVAILABLE, vec![]), (STRICT, vec![C])] {
+        let mut view = primary(policy);
+        view.settings.extensions.in_maintenance = vec![C];
+        assert_eq!(after(&mut view, 5_000, 0x200, &[(B, 0x200), (C, 0x200)]), [B]);
+        after(&mut view, 0, 0x300, &[(B, 0x200), (C, 0x300)]);
+        assert_eq!(after(&mut view, 1_001, 0x300, &[(B, 0x200), (C, 0x300)]), last_resort);
+    }
+}

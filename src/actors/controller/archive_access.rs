@@ -36,8 +36,8 @@ fn finding(stray: &Result<Option<Timeline>, String>) -> Option<Finding> {
                 "the WAL archive has a timeline that the cluster never had, number {stray}, for example from a trial restore or a \
                  drill; pgfo limits this standby's restore_command to the cluster's timelines"
             ),
-            "set archive_mode = off in trial restores, and delete that timeline's files from the archive; until then, a restore \
-             needs the cluster's timeline in recovery_target_timeline",
+            "if this cluster is a copy of another one, the timeline is that cluster's: remove the copy's restore_command; otherwise \
+             set archive_mode = off in trial restores, and give each restore the cluster's timeline in recovery_target_timeline",
         ),
         Err(why) => (
             format!("this standby cannot read the timelines of the WAL archive: {why}"),

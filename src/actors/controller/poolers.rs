@@ -20,7 +20,7 @@ const TRIAL_MAX: Duration = Duration::from_secs(1);
 
 /// The remedy for a member's file that a pooler does not load.
 pub const POOLER_FILE_REMEDY: &str = "write that file on PgBouncer's host, with the host and port of the member's conninfo; \
-    pgfo tries it again when PgBouncer is idle, and `pgfo reload` on the primary discards this result";
+    pgfo tries it again when PgBouncer is idle, and a reload of pgfo on the primary discards this result";
 
 /// Returns whether a member could ever become the primary.
 pub(crate) fn could_lead(view: &MemberView, member: MemberId) -> bool {

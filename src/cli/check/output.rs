@@ -56,7 +56,9 @@ pub(super) fn text(report: &CheckReport, thresholds: Thresholds) -> String {
     details.extend(assessment.problems.iter().map(|it| format!("{}: {}", label(it.level), it.fault)));
     let on_time = assessment.planned.iter().filter(|work| !work.overdue);
     details.extend(on_time.map(|work| format!("Planned: {}", work.what)));
-    details.extend(assessment.expected.iter().map(|fault| format!("Expected meanwhile: {}", fault.what)));
+    details.extend(
+        assessment.expected.iter().map(|fault| format!("Caused by the planned work: {}", fault.what)),
+    );
     let first = format!(
         "{} | {}",
         first_line(assessment.level, &assessment.summary),

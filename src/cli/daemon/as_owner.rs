@@ -24,7 +24,7 @@ pub(super) fn check(args: &DaemonArgs, config: &Config) -> anyhow::Result<Option
         Some(code) if !NOT_RUN.contains(&code) => Exit::Usage,
         _ => return Ok(None),
     };
-    anstream::eprintln!(
+    pgfo_system::eprint_line!(
         "pgfo: checked as user {uid}, because the daemon runs as the owner of the data directory"
     );
     std::io::stderr().write_all(&out.stderr)?;

@@ -7,7 +7,7 @@ use pgfo_events::loss::Count;
 use pgfo_log::analysis::incidents::{Both, Gathered, Kind, Line, Page, no_incident};
 use pgfo_log::analysis::{Audit, Verdict, missing as missing_senders, span, time};
 use pgfo_replay::WallNanos;
-use pgfo_story::grouped;
+use pgfo_story::{grouped, listed};
 use std::io::{self, Write};
 
 /// Where the logs come from.
@@ -116,6 +116,15 @@ pub(super) fn page(page: &Page, more: usize, origin: Origin<'_>, out: &mut impl 
     }
     if let Some(wait) = page.wait_words() {
         writeln!(out, "Wait: {}", printable(wait))?;
+    }
+    if let Some(winner) = page.winner.as_ref().filter(|winner| page.voters.contains(winner)) {
+        writeln!(out, "Election: {} voted for {}", printable(&listed(&page.voters)), printable(winner))?;
+    }
+    if let Some(why) = page.why_not.first() {
+        writeln!(out, "Why no member took over: {}", printable(why))?;
+    }
+    if let Some(phase) = page.phases.iter().max_by_key(|phase| phase.took_ns) {
+        writeln!(out, "Longest phase: {}, {}", phase.label(), span(phase.took_ns))?;
     }
     match more {
         0 => {}

@@ -134,7 +134,7 @@ fn checked(server: Server, answer: Answer) -> Result<Checked, Refusal> {
     let fix = |problem: &str, any: &str| {
         Refusal::refused(format!(
             "{problem}, so HAProxy cannot check it; in pgfo.toml on {name}, set `listen` in the section [http] to an address \
-             that HAProxy reaches, such as \"{any}:8008\", and run `pgfo reload` there"
+             that HAProxy reaches, such as \"{any}:8008\", and run `pgfo reload --on {name}` there"
         ))
     };
     let any = if server.address.host().contains(':') { "[::]" } else { "0.0.0.0" };

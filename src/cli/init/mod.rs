@@ -320,6 +320,7 @@ fn inspect(args: &InitArgs, former: Option<Former>) -> Result<HostState, Refusal
         Some(former) => former.placement().clone(),
         None => selection::placement(&cluster, args.cluster.is_some())?,
     };
+    crate::select::name_if_shared(&placement, &cluster);
     let (neighbors, home) = (Neighbors::of(&placement)?, Home::packaged(placement));
     let replaces_daemon = former.as_ref().map_or(Ok(false), Former::replaces_daemon)?;
     let before = if replaces_daemon { None } else { host::configured_in(&home)? };

@@ -64,7 +64,7 @@ impl Mode {
 
     /// Asks on the terminal until the answer is clear. No answer means quorum commit.
     pub(super) fn ask(&self, member: &str) -> Result<Replication, Refusal> {
-        self.superseded().inspect(|caution| anstream::eprintln!("{caution}"));
+        self.superseded().inspect(|caution| pgfo_system::eprint_line!("{caution}"));
         anstream::eprint!(
             "With quorum commit, each commit waits for a standby, and no failover loses an acknowledged commit. With\n\
              asynchronous replication, commits are faster, and a failover may lose the latest ones. "

@@ -106,6 +106,7 @@ fn join(args: &JoinArgs, file: &Path, report: &mut Report) -> Result<(), Refusal
     let home = home_for(&invitation, listed)?;
     let mut former = Former::of_invitation(&invitation, args.manager_config.as_deref(), &home)?;
     let home = former.as_ref().map_or(home, |it| Home::packaged(it.placement().clone()));
+    crate::select::name_if_shared(&home.placement, &invitation.cluster);
     let neighbors = Neighbors::of(&home.placement)?;
     let remedy = format!("invite this host with --address {}:PORT", address.host());
     host::require_unclaimed(&neighbors, &Resource::Port(address.host().to_owned(), address.port()), &remedy)?;
@@ -329,11 +330,13 @@ fn data_member(
     let given = before.or(args.data_directory.as_ref()).map(PathBuf::as_path);
     let (host, port) =
         listed.conninfo.as_deref().and_then(network::server_of).unwrap_or_else(|| (String::new(), 5432));
+    let name = &directory::debian_name(placement, &invitation.cluster, port);
     let search = Search {
+        name,
         primary,
         placement,
         neighbors,
-        data_dir: &directory::choose(primary, given, placement, neighbors)?,
+        data_dir: &directory::choose(primary, given, (name, port), neighbors)?,
         host: &host,
         port,
         access: &invitation.access,

@@ -71,6 +71,8 @@ pub(super) struct Search<'a> {
     pub(super) data_dir: &'a Path,
     /// The host at which the members reach the instance.
     pub(super) host: &'a str,
+    /// The name for a new one of Debian's clusters.
+    pub(super) name: &'a str,
     /// The port for a new instance, if it is free.
     pub(super) port: u16,
     /// How the members log in.
@@ -117,11 +119,7 @@ impl Preparation {
         let unit = match &self.unit {
             Some(unit) => unit.clone(),
             None if layout::has_debian_tools() => {
-                return self.programs.create_debian_cluster(
-                    (major, &directory::debian_name(search.placement)),
-                    &self.data_dir,
-                    port,
-                );
+                return self.programs.create_debian_cluster((major, search.name), &self.data_dir, port);
             }
             None => adoption::write_unit(search.placement, (&self.data_dir, &self.programs.bin_dir), major)?,
         };

@@ -118,7 +118,7 @@ impl ProgressPrinter {
             say(&format!("to inspect the old data, run:\n  {open_by}"));
         }
         match &outcome.why {
-            Some(why) => anstream::eprintln!("pgfo: {why}"),
+            Some(why) => pgfo_system::eprint_line!("pgfo: {why}"),
             None if outcome.streams => {
                 let (member, primary) = (&outcome.member, outcome.primary.as_deref().unwrap_or_default());
                 let timeline = outcome.timeline.unwrap_or_default();

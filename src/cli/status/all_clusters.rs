@@ -19,6 +19,9 @@ struct Line {
     health: &'static str,
     /// The first reason why the cluster is not healthy.
     problem: Option<String>,
+    /// The members that are in maintenance.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    maintenance: Vec<String>,
     #[serde(skip)]
     exit: Exit,
 }
@@ -33,6 +36,7 @@ impl Line {
             primary: None,
             health: "unreachable",
             problem: None,
+            maintenance: Vec::new(),
             exit: Exit::Unreachable,
         };
         match config
@@ -57,19 +61,22 @@ impl Line {
         };
         let exit = super::exit_of(report.health);
         let problem = report.complaints.into_iter().next().filter(|_| exit != Exit::Ok);
-        Self { role: Some(role), primary: report.primary, health, problem, exit, ..self }
+        let maintenance =
+            report.members.into_iter().filter(|it| it.maintenance.is_some()).map(|it| it.name).collect();
+        Self { role: Some(role), primary: report.primary, health, problem, maintenance, exit, ..self }
     }
 
     fn cells(&self) -> [String; 6] {
         let cell = |text: Option<&str>| pgfo_events::printable(text.unwrap_or("-").replace('\n', " "));
-
+        let away = self.maintenance.iter().map(|name| format!("{name} is in maintenance"));
+        let remarks = away.chain(self.problem.clone()).reduce(|first, next| format!("{first}; {next}"));
         [
             Some(&*self.cluster),
             self.member.as_deref(),
             self.role,
             self.primary.as_deref(),
             Some(self.health),
-            self.problem.as_deref(),
+            remarks.as_deref(),
         ]
         .map(cell)
     }
@@ -99,7 +106,7 @@ pub(super) fn show(json: bool) -> anyhow::Result<Exit> {
         }
     }
     Ok(lines.iter().map(|line| line.exit).max_by_key(|exit| exit.code()).unwrap_or_else(|| {
-        anstream::eprintln!("pgfo: this host is not a member of any cluster");
+        pgfo_system::eprint_line!("pgfo: this host is not a member of any cluster");
         Exit::Unreachable
     }))
 }

@@ -9,14 +9,23 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// The daemon reads its incidents only when it is asked.
 const HISTORY_WITHIN: Duration = Duration::from_secs(2);
 
-/// Returns the lines. The status must appear even if the daemon does not answer this second request.
-pub(super) fn ask(client: &mut Client) -> Vec<String> {
+#[derive(Default)]
+pub(super) struct Outlook {
+    pub(super) lines: Vec<String>,
+    pub(super) is_failover_impossible: bool,
+}
+
+/// The status must appear even if the daemon does not answer this second request.
+pub(super) fn ask(client: &mut Client) -> Outlook {
     match monitoring(client) {
-        Ok(seen) => vec![
-            seen.assessment.failover.sentence(),
-            last_failover(seen.incidents.as_ref(), SystemTime::now()),
-        ],
-        Err(why) => vec![format!("it is unknown whether a failover is possible: {why}")],
+        Ok(Monitoring { assessment, incidents, .. }) => Outlook {
+            lines: vec![assessment.failover.sentence(), last_failover(incidents.as_ref(), SystemTime::now())],
+            is_failover_impossible: !assessment.failover.possible,
+        },
+        Err(why) => Outlook {
+            lines: vec![format!("it is unknown whether a failover is possible: {why}")],
+            ..Outlook::default()
+        },
     }
 }
 

@@ -1,6 +1,7 @@
 //! The text output of `pgfo status`. Faults come first. If the terminal is too narrow for the whole table, the least important
 //! columns are omitted.
 
+use super::outlook::Outlook;
 use crate::replay::text::{BAD, BOLD, DIM, GOOD, WARNING, printable};
 use crate::width::{plain_table, wrapped};
 use anstyle::Style;
@@ -32,7 +33,7 @@ fn lag(member: &Member) -> String {
 static COLUMNS: [Column; 12] = [
     Column { title: "member", cell: |_, m| m.name.clone(), gives_way: None },
     Column { title: "role", cell: |_, m| m.role.word().to_owned(), gives_way: None },
-    Column { title: "state", cell: |_, m| m.state.label().to_owned(), gives_way: None },
+    Column { title: "state", cell: |_, m| state(m).to_owned(), gives_way: None },
     Column { title: "TL", cell: |_, m| or_dash(m.timeline), gives_way: Some(6) },
     Column { title: "LSN", cell: lsn, gives_way: Some(7) },
     Column { title: "replay LSN", cell: |_, m| or_dash(m.replay_lsn.as_ref()), gives_way: Some(4) },
@@ -57,6 +58,10 @@ fn columns(report: &StatusReport) -> impl Iterator<Item = &'static Column> {
     first.iter().chain(wal_store).chain(location).chain(confirms).chain(last)
 }
 
+const fn state(m: &Member) -> &'static str {
+    if m.maintenance.is_some() { "in maintenance" } else { m.state.label() }
+}
+
 fn confirms(report: &StatusReport, m: &Member) -> String {
     let replication = &report.replication;
     match report.primary.as_ref() {
@@ -78,7 +83,7 @@ fn lsn(report: &StatusReport, m: &Member) -> String {
 /// Prints a report in lines of at most `width`, unless a name alone is longer.
 pub(super) fn print(
     report: &StatusReport,
-    outlook: &[String],
+    outlook: &Outlook,
     width: usize,
     out: &mut impl Write,
 ) -> io::Result<()> {
@@ -89,6 +94,7 @@ pub(super) fn print(
     };
     let health = match report.health {
         Health::NoPrimary if report.out_of_touch => "no primary reachable",
+        Health::Healthy if outlook.is_failover_impossible => "healthy, but without automatic failover",
         health => health.word(),
     };
     let (cluster, member, term) = (&report.cluster, &report.member, report.term);
@@ -96,8 +102,14 @@ pub(super) fn print(
     let head = format!("{health}: cluster {cluster}, seen by {member}, term {term}, primary {primary}");
     let lines = |mark: &str, text: &str| wrapped(mark, &printable(text), width);
     styled(style, health, &lines("", &head), out)?;
-    outlook.iter().try_for_each(|sentence| writeln!(out, "{}", lines("", sentence)))?;
+    outlook.lines.iter().try_for_each(|sentence| writeln!(out, "{}", lines("", sentence)))?;
     writeln!(out)?;
+    let maintenance =
+        report.members.iter().filter_map(|it| Some(it.maintenance.as_ref()?.sentence(&it.name)));
+    for work in maintenance.chain(report.schedule.iter().filter(|job| job.is_open()).map(ToString::to_string))
+    {
+        writeln!(out, "{}", lines("- ", &work))?;
+    }
     for fault in &report.faults {
         styled(BAD, "!", &lines("! ", &fault.what), out)?;
         // The daemon may be of an older release, whose headings are not those of the installed runbook.
@@ -157,6 +169,9 @@ pub(super) fn print(
     }
     if let Some(time) = &report.failover_time {
         writeln!(out, "{}", lines("", &time.sentence()))?;
+    }
+    for warmth in report.members.iter().filter_map(|it| Some(it.warmth?.sentence(&it.name))) {
+        writeln!(out, "{}", lines("", &warmth))?;
     }
     let (voters, quorum, mode, fencing) = (report.voters, report.quorum, &report.mode, &report.fencing);
     let rules = format!("{voters} voters, quorum {quorum}; mode {mode}; fencing: {fencing}");
@@ -274,6 +289,8 @@ mod tests {
             diverged: false,
             rejoin: None,
             data: None,
+            maintenance: None,
+            warmth: None,
             name: name.to_owned(),
             role,
             state,
@@ -318,6 +335,7 @@ mod tests {
             pause: None,
             switchover: None,
             shutdown: None,
+            schedule: Vec::new(),
             operation: None,
             system_identifier: None,
             voters: members.len(),
@@ -339,7 +357,7 @@ mod tests {
 
     fn page(report: &StatusReport, width: usize) -> String {
         let mut out = anstream::StripStream::new(Vec::new());
-        print(report, &[], width, &mut out).unwrap();
+        print(report, &Outlook::default(), width, &mut out).unwrap();
         String::from_utf8(out.into_inner()).unwrap()
     }
 

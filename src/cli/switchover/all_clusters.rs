@@ -1,6 +1,6 @@
 //! `pgfo switchover --all-clusters`: moves every primary off this host.
 
-use super::{SwitchoverArgs, print_checks, print_outcome};
+use super::{Detail, SwitchoverArgs, print_checks, print_outcome};
 use crate::pipe::say;
 use crate::report::{Key, Report};
 use anyhow::Context as _;
@@ -10,6 +10,7 @@ use pgfo_host::exit::{Exit, Refusal};
 use pgfo_operations::client::status;
 use pgfo_operations::client::switchover::Switchover;
 use pgfo_set_up::neighbors::{self, HostMember};
+use pgfo_system::advice;
 use serde::Serialize;
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
@@ -40,7 +41,8 @@ struct Entry {
 
 impl Entry {
     fn fail(&mut self, Refusal { exit, why }: Refusal) {
-        (self.result, self.error, self.exit) = (State::Failed, Some(why), exit);
+        (self.result, self.error, self.exit) =
+            (State::Failed, Some(advice::for_cluster(&why, &self.cluster)), exit);
     }
 
     /// Sends a request, prints its checks, and refuses if one of them forbids the switchover.
@@ -50,18 +52,19 @@ impl Entry {
         config: &'a Config,
         dry_run: bool,
     ) -> Result<Switchover<'a>, Refusal> {
-        say(&format!("{}:", self.cluster));
+        advice::name_cluster(&self.cluster);
         // The real request names the standby, so that it cannot move a primary back here that has left in the meantime.
         let request = args.request(self.to.clone(), dry_run, !args.no_estimate && dry_run == args.dry_run);
         let switchover = Switchover::request(config, request)?;
-        print_checks(&switchover.answer, dry_run, false).context("could not print the checks")?;
+        // A switchover repeats its checks, so those of the first round matter only if they fail.
+        if dry_run == args.dry_run || switchover.is_forbidden() {
+            say(&format!("{}:", self.cluster));
+            print_checks(&switchover.answer, dry_run, Detail::of(false, args.verbose))
+                .context("could not print the checks")?;
+        }
         let Answer { to, checks, outage_ms, .. } = switchover.answer.clone();
         (self.to, self.checks, self.outage_ms) = (to, checks, outage_ms);
-        if switchover.is_forbidden() {
-            let reasons = self.checks.iter().filter(|it| it.forbids).map(|it| it.says.as_str());
-            return Err(Refusal::refused(reasons.collect::<Vec<_>>().join("; ")));
-        }
-        Ok(switchover)
+        switchover.refusal().map_or(Ok(switchover), Err)
     }
 
     fn check(&mut self, args: &SwitchoverArgs, member: &HostMember) -> Result<(), Refusal> {

@@ -14,6 +14,7 @@ pub struct Merit {
     /// Whether the member won that term in the current series of elections, so that `failed_in` counts more than `data` (E22).
     pub failed_as_successor: bool,
     pub data: DataVerdict,
+    pub is_in_maintenance: bool,
     /// Whether clients or the other members have trouble reaching the member (G6).
     pub is_hard_to_reach: bool,
     pub preference: Preference,

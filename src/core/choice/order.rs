@@ -14,6 +14,8 @@ pub enum Criterion {
     CheckedData,
     /// The member has not failed to serve clients as a winner, or failed longer ago.
     Serves,
+    /// The member is not in maintenance.
+    Stays,
     Reachable,
     Location,
     LogicalSlots,
@@ -46,6 +48,7 @@ impl Evidence<'_> {
             (Criterion::SoundData, differs(other).cmp(&differs(one))),
             (Criterion::CheckedData, b.data.cmp(&a.data)),
             (Criterion::Serves, b.failed_in.cmp(&a.failed_in)),
+            (Criterion::Stays, b.is_in_maintenance.cmp(&a.is_in_maintenance)),
             (Criterion::Reachable, b.is_hard_to_reach.cmp(&a.is_hard_to_reach)),
             (Criterion::Location, a.preference.location_rank.cmp(&b.preference.location_rank)),
             (Criterion::LogicalSlots, b.missing_slots.cmp(&a.missing_slots)),

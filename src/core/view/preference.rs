@@ -54,6 +54,7 @@ impl MemberView {
             } else {
                 self.data_verdict(member)
             },
+            is_in_maintenance: self.settings.is_in_maintenance(member),
             is_hard_to_reach: self.is_hard_to_reach(member),
             replay,
             ..Merit::default()

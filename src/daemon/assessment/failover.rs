@@ -87,7 +87,12 @@ impl<'a> Prospects<'a> {
                 .filter(|member| !work.is_empty() && self.inputs.is_settling(self.view, *member))
                 .collect(),
         };
-        forecast(self.view, &self.facts, &planned).err().map(|blocker| self.describe(blocker))
+        // A host that shuts down for its maintenance reports its stopped parts.
+        let mut facts = self.facts.clone();
+        for found in [&mut facts.unpromotable, &mut facts.unserving] {
+            found.retain(|member| !self.view.settings.is_in_maintenance(*member));
+        }
+        forecast(self.view, &facts, &planned).err().map(|blocker| self.describe(blocker))
     }
 
     fn describe(&self, blocker: pgfo_operator::Blocker) -> Blocker {

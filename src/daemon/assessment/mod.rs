@@ -32,8 +32,12 @@ pub(crate) fn assess(
     on_time.extend(planned::sync_changes(&on_time, view, status, inputs));
     let announced = on_time.len();
     on_time.extend(planned::missed_probes(view, inputs));
-    let (expected, unexpected): (Vec<HealthFault>, Vec<HealthFault>) =
-        status.faults.iter().cloned().partition(|fault| planned::explains(&on_time, fault, view, status));
+    let is_explained = |fault: &HealthFault| planned::explains(&on_time, fault, view, status);
+    // A pause keeps a failed primary from being replaced, so its fault has the command that ends the outage.
+    let is_outage =
+        status.faults.iter().any(|it| it.heading() == Some(Heading::PrimaryDown) && !is_explained(it));
+    let (expected, unexpected): (Vec<HealthFault>, Vec<HealthFault>) = (status.faults.iter().cloned())
+        .partition(|fault| is_explained(fault) && !(is_outage && fault.heading() == Some(Heading::Paused)));
     // Work whose end was not noticed is not overdue, as long as it has left no fault behind.
     let has_left_faults = |work: &&Work| {
         let work = std::slice::from_ref(*work);

@@ -2,18 +2,23 @@
 
 use super::notices::{NoticeSeen, NoticesSeen};
 use crate::health::local_status::StatusInputs;
+use crate::health::plans::maintenance_of;
 use crate::health::replication::election::would_await;
+use crate::health::replication::faults::is_meant_to_confirm;
 use pgfo_api::assessment::WorkKind;
 use pgfo_api::status::{HealthFault, StatusReport};
 use pgfo_core::instances::postgres_of;
 use pgfo_core::{MemberView, Nanos};
 use pgfo_events::{MemberId, Refusal, Service, SignOfLife};
+use pgfo_operator::members::current;
 use pgfo_replay::WallNanos;
 use pgfo_system::runbook::Heading;
 use std::time::Duration;
 
 /// How long a pause may outlast its expiry. The primary needs a moment to end it.
 const PAUSE_GRACE: Nanos = Nanos::from_millis(10_000);
+/// How long a member in maintenance may be out of touch after the start of its daemon.
+const BOOT_GRACE: Nanos = Nanos::from_millis(15_000);
 /// How long a proposed member list may wait for its quorum.
 const PENDING_MAX: Duration = Duration::from_secs(30);
 /// How long a new member may take to copy the data and start its daemon.
@@ -45,6 +50,15 @@ const POSTGRES_STOPPED: &[Heading] = postgres_stopped_and!();
 const POSTGRES_RESTARTED: &[Heading] = postgres_stopped_and!(MembersDiffer);
 const DAEMON_STOPPED: &[Heading] = postgres_stopped_and!(NoHeartbeat, CannotVote, Unguarded, Paused);
 const REJOINING: &[Heading] = postgres_stopped_and!(CannotFollow);
+/// Maintenance explains every fault of its member, except those that endanger the cluster's data.
+const NEVER_EXPECTED: &[Heading] = &[
+    Heading::UnelectedPrimary,
+    Heading::DuplicateMember,
+    Heading::StandbyAhead,
+    Heading::CommitsLost,
+    Heading::DataDiffers,
+    Heading::PagesDamaged,
+];
 const JOINING: &[Heading] =
     &[Heading::PostgresDown, Heading::NotStreaming, Heading::DataUnchecked, Heading::CannotVote];
 
@@ -71,7 +85,7 @@ impl Work {
         match self.kind {
             WorkKind::Pause => Heading::Paused,
             WorkKind::Switchover | WorkKind::Restart => Heading::PostgresDown,
-            WorkKind::DaemonRestart | WorkKind::Join => Heading::NoHeartbeat,
+            WorkKind::DaemonRestart | WorkKind::Join | WorkKind::Maintenance => Heading::NoHeartbeat,
             WorkKind::Rejoin => Heading::CannotFollow,
             WorkKind::MembershipChange => Heading::ChangePending,
             WorkKind::SyncChange => Heading::CopiesMissing,
@@ -89,6 +103,15 @@ pub(super) fn explains(work: &[Work], fault: &HealthFault, view: &MemberView, st
         work.iter().any(|work| work.explains.contains(&heading) && concerns(work))
     };
     let is_any = |heading| work.iter().any(|work| work.explains.contains(&heading));
+    let is_maintained =
+        |member| work.iter().any(|work| work.kind == WorkKind::Maintenance && work.concerns(member));
+    let is_of_maintained = fault.members().next().is_some()
+        && fault.members().all(|name| named(name).is_some_and(is_maintained));
+    // A member that has just booted has no connection to the others yet. Later, it may be the only one left to report an outage.
+    let is_booting = is_maintained(view.me()) && view.now.nanos_since(view.started_at) < BOOT_GRACE.0;
+    if is_of_maintained || status.out_of_touch && is_booting {
+        return !NEVER_EXPECTED.contains(&heading);
+    }
     let member = fault.member.as_deref().and_then(named);
     let is_away = |member: MemberId| {
         covers(Some(member), Heading::PostgresDown) || covers(Some(member), Heading::CopiesMissing)
@@ -101,6 +124,10 @@ pub(super) fn explains(work: &[Work], fault: &HealthFault, view: &MemberView, st
             let is_confirming =
                 |m: MemberId| replication.confirming.iter().any(|it| it == view.settings.name(m));
             let away = view.settings.ids().filter(|m| is_away(*m) && !is_confirming(*m)).count();
+            let has_failed = |m: MemberId| is_meant_to_confirm(view, m) && !is_away(m) && !is_confirming(m);
+            if view.settings.ids().any(is_maintained) && view.settings.ids().any(has_failed) {
+                return false;
+            }
             view.primary().is_some_and(is_away)
                 || away > 0
                     && replication.confirming.len() + away >= usize::from(replication.commits.standbys)
@@ -108,10 +135,10 @@ pub(super) fn explains(work: &[Work], fault: &HealthFault, view: &MemberView, st
         Heading::FailoverWouldWait => would_await(view, is_away).is_none(),
         Heading::MemberNeeded => covers(view.primary(), Heading::NoFailover),
         Heading::OutOfTouch => {
-            is_any(Heading::NoHeartbeat)
-                && view.is_quorum(|m| {
-                    m == view.me() || view.heartbeat(m).is_some() || covers(Some(m), Heading::NoHeartbeat)
-                })
+            // The cluster keeps its quorum without a member in maintenance, unless another one has failed.
+            let returns = |m| covers(Some(m), Heading::NoHeartbeat) && !is_maintained(m);
+            view.settings.ids().any(returns)
+                && view.is_quorum(|m| m == view.me() || view.heartbeat(m).is_some() || returns(m))
         }
         Heading::PrimaryDown
         | Heading::PrimaryNotServing
@@ -149,6 +176,12 @@ pub(super) fn in_progress(
         work.push(Work { is_overdue, ..Work::new(WorkKind::Rejoin, what, Some(*member), REJOINING) });
     }
     work.extend(view.settings.ids().filter_map(|member| join(view, inputs, member)));
+    for member in current(view).filter(|member| view.primary() != Some(*member)) {
+        let declared = maintenance_of(&inputs.plans, name(member), inputs.unix_now);
+        work.extend(declared.map(|it| {
+            Work::new(WorkKind::Maintenance, it.sentence(name(member)), Some(member), DAEMON_STOPPED)
+        }));
+    }
     let change =
         || Work::new(WorkKind::MembershipChange, "the member list is changing".to_owned(), None, &[]);
     if inputs.pending_change.is_some() {
@@ -248,7 +281,11 @@ fn of_notice(notice: &NoticeSeen, view: &MemberView, inputs: &StatusInputs, is_p
         WorkKind::MembershipChange => {
             ("the member list is changing".to_owned(), DAEMON_STOPPED, notice.is_late)
         }
-        WorkKind::Pause | WorkKind::Rejoin | WorkKind::Join | WorkKind::SyncChange => return Vec::new(),
+        WorkKind::Pause
+        | WorkKind::Rejoin
+        | WorkKind::Join
+        | WorkKind::SyncChange
+        | WorkKind::Maintenance => return Vec::new(),
     };
     let is_starting = notice.kind == WorkKind::DaemonRestart
         && member == view.me()

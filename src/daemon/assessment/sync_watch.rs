@@ -192,7 +192,8 @@ impl SyncWatch {
             false => postgres_of(view, *member).is_some_and(|it| it.streaming),
         };
         let mut durations = self.0.durations.borrow_mut();
-        let receivers = view.settings.ids().filter(receives).count();
+        let receivers =
+            view.settings.ids().filter(|it| receives(it) && !view.settings.is_in_maintenance(*it)).count();
         durations.update(&found, receivers, view.now, view.settings.lease_duration);
         let mut findings = Vec::new();
         if is_unset && durations.lasting.contains(&Heading::SyncSettingFails) {

@@ -166,7 +166,7 @@ fn sentence(difference: &Difference, more: usize) -> String {
         Kind::Setting if is_pending => {
             let members: Vec<&str> = waiting().map(|it| it.member.as_str()).collect();
             let step = if waiting().any(|it| it.needs_restart) {
-                "run `pgfo restart` for"
+                "run `pgfo restart --all`, which applies it on"
             } else {
                 "reload PostgreSQL on"
             };

@@ -14,7 +14,7 @@ use pgfo_config::Config;
 use pgfo_core::MemberView;
 use pgfo_core::instances::postgres_of;
 use pgfo_events::{MemberId, Unelectable};
-use pgfo_operator::members::{is_apart, working_primary};
+use pgfo_operator::members::{current, is_apart, working_primary};
 use pgfo_operator::{Action, Facts, Problem, Remedy, being_promoted, diagnose, may_elect};
 use pgfo_postgres::rejoin::RejoinState;
 use pgfo_story::{identity, unelectable};
@@ -103,10 +103,11 @@ pub(crate) fn faults(
             .map(|one| HealthFault::new(Heading::Unguarded, format!("{me}: {one}")).about(me)),
     );
     if view.quorum().voters == 2 {
-        found.push(HealthFault::new(
-            Heading::TwoVoters,
-            "there are only two voters: if one host fails, no standby can take over; add a witness",
-        ));
+        let data_members = current(view).filter(|member| !view.settings.is_witness(*member)).count();
+        let lacking = if data_members < 2 { "a standby with `pgfo invite NAME`" } else { "a witness" };
+        let what =
+            format!("there are only two voters: if one host fails, no standby can take over; add {lacking}");
+        found.push(HealthFault::new(Heading::TwoVoters, what));
     }
     if view.has_left(view.me()) {
         let what = format!(
@@ -230,7 +231,7 @@ fn of_member(
             down(&format!("; pgfo could not start it: {why}"))
         }
         (State::StoppedSealed, None) => down(
-            "; if PostgreSQL does not restart as a standby automatically, start its unit there with `systemctl start`",
+            "; if PostgreSQL does not restart as a standby automatically, run `pgfo postgres start` there",
         ),
         // A separate fault explains this state, and the usual advice to rejoin would discard the newer data.
         (State::NotStreaming, _) if inputs.ahead.contains_key(&id) => None,

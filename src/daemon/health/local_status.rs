@@ -81,6 +81,11 @@ pub(crate) struct StatusInputs {
     /// The longest recent stalls of the primaries.
     pub(crate) past_stalls: Vec<Stall>,
     pub(crate) claim: Option<Claim>,
+    pub(crate) plans: pgfo_config::Plans,
+    /// The time in seconds since 1970.
+    pub(crate) unix_now: i64,
+    pub(crate) warmth: BTreeMap<MemberId, pgfo_api::status::Warmth>,
+    pub(crate) authorities: BTreeMap<MemberId, crate::authority::AuthorityPlace>,
     pub(crate) shutdown: Option<pgfo_api::shutdown::ShutdownProgress>,
 }
 

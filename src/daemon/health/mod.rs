@@ -16,6 +16,7 @@ pub(crate) mod last_attempt;
 pub(super) mod local_status;
 pub(super) mod losses;
 pub(super) mod no_quorum;
+pub(crate) mod plans;
 pub(super) mod promotable;
 pub(super) mod readiness;
 pub(super) mod rejoin;

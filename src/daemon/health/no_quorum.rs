@@ -18,7 +18,7 @@ pub(crate) fn silent_for(view: &MemberView, member: MemberId) -> Option<Nanos> {
 pub(crate) fn last_known(view: &MemberView) -> String {
     let name = |m: MemberId| view.settings.name(m);
     let me = name(view.me());
-    let silent = view.settings.others().filter(|m| view.heartbeat(*m).is_none());
+    let silent = view.settings.others().filter(|m| view.heartbeat(*m).is_none() && !view.has_left(*m));
     let silent: Vec<String> = silent
         .map(|m| match silent_for(view, m) {
             Some(length) => format!("{} unreachable for {length}", name(m)),

@@ -7,6 +7,7 @@ use pgfo_core::instances::postgres_of;
 use pgfo_events::{MemberId, ReadinessFinding};
 use pgfo_operator::Facts;
 use pgfo_operator::members::current;
+use pgfo_system::advice::for_hosts;
 use pgfo_system::finding::fixed_words::misses_postgres_of;
 use pgfo_system::finding::{Check, Effect};
 
@@ -60,9 +61,12 @@ fn awaits_migration(view: &MemberView, one: &ReadinessFinding) -> bool {
 }
 
 pub(crate) fn faults(view: &MemberView) -> Vec<HealthFault> {
-    let fault = |(one, text)| {
+    let fault = |(one, reporters, text): (_, Vec<&str>, _)| {
         let check = Check::of(one);
-        HealthFault { check: Some(check), ..HealthFault::new(check.heading(), text) }
+        let missed =
+            view.settings.ids().map(|m| view.settings.name(m)).find(|name| misses_postgres_of(name, one));
+        let subjects = missed.map_or(reporters, |name| vec![name]).into_iter().map(str::to_owned).collect();
+        HealthFault { check: Some(check), subjects, ..HealthFault::new(check.heading(), text) }
     };
     described_findings(view, false).into_iter().map(fault).collect()
 }
@@ -72,12 +76,12 @@ pub(crate) fn hints(view: &MemberView) -> Vec<String> {
     let awaited = all(view).any(|(_, one)| awaits_migration(view, one)).then(|| {
         "replication is set up for the other manager, and the migration changes that; `pgfo status --json` lists the findings".to_owned()
     });
-    described_findings(view, true).into_iter().map(|(_, text)| text).chain(awaited).collect()
+    described_findings(view, true).into_iter().map(|(.., text)| text).chain(awaited).collect()
 }
 
-/// Returns the findings, each with a sentence that names the affected members. A finding that several members share, such as a
+/// Returns the findings, each with its members and a sentence that names them. A finding that several members share, such as a
 /// missing privilege, appears once.
-fn described_findings(view: &MemberView, hints: bool) -> Vec<(&ReadinessFinding, String)> {
+fn described_findings(view: &MemberView, hints: bool) -> Vec<(&ReadinessFinding, Vec<&str>, String)> {
     let mut said: Vec<(Vec<&str>, &ReadinessFinding)> = Vec::new();
     // The advice of a member that is down may be outdated, and cannot be followed.
     let is_current = |member| !hints || member == view.me() || view.heartbeat(member).is_some();
@@ -95,7 +99,8 @@ fn described_findings(view: &MemberView, hints: bool) -> Vec<(&ReadinessFinding,
             None => said.push((vec![name], one)),
         }
     }
-    said.into_iter().map(|(names, one)| (one, format!("{}: {one}", names.join(", ")))).collect()
+    let sentence = |names: &[&str], one| for_hosts(&format!("{}: {one}", names.join(", ")), &names.join(","));
+    said.into_iter().map(|(names, one)| (one, names.clone(), sentence(&names, one))).collect()
 }
 
 /// Returns the findings for the JSON output.
@@ -105,7 +110,7 @@ pub(crate) fn details(view: &MemberView) -> Vec<MemberFinding> {
         check: one.check.clone(),
         hint: one.hint,
         what: one.what.clone(),
-        remedy: one.remedy.clone(),
+        remedy: for_hosts(&one.remedy, view.settings.name(member)),
     };
     all(view).map(one).collect()
 }

@@ -143,7 +143,7 @@ impl State {
                 run.event, job.event.time, run.outcome
             );
             let remedy = format!(
-                "read its output with `pgfo events` on {member}, fix the cause and run `pgfo hook retry {key} --member \
+                "read its output with `pgfo events --on {member}` there, fix the cause and run `pgfo hook retry {key} --member \
                  {member}`, or dismiss the failure with `pgfo hook clear {key} --member {member}`"
             );
             Some(Finding::new(Check::Hook, what, remedy))

@@ -1,6 +1,7 @@
 //! The human-readable format of the text log: `INFO message, key: value`. It shows only the fields that add to the message. The
 //! JSON format has all fields, under keys that never change.
 
+use pgfo_system::advice::completed;
 use slog::{Drain, KV as _, Key, OwnedKVList, Record, Serializer};
 use slog_term::Decorator;
 use std::{fmt, io};
@@ -30,11 +31,11 @@ impl<D: Decorator> Drain for Text<D> {
             out.start_level()?;
             write!(out, "{}", record.level().as_short_str())?;
             out.start_msg()?;
-            write!(out, " {message}")?;
+            write!(out, " {}", completed(message))?;
             // slog passes the fields in reverse order.
             for (label, value) in fields.shown.iter().rev() {
                 out.start_value()?;
-                write!(out, ", {label}: {value}")?;
+                write!(out, ", {label}: {}", completed(value))?;
             }
             out.start_whitespace()?;
             writeln!(out)?;

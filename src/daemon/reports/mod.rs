@@ -126,6 +126,13 @@ sections! {
     claims: Vec<Claim>,
     /// How far this member's data has been compared with the primary's.
     data: DataReport,
+    /// Whether this member's host also has a member of another cluster.
+    shares_host: bool,
+    /// The boot ID of this member's host.
+    boot: String,
+    authority: Option<crate::authority::AuthorityPlace>,
+    /// `None` unless this member keeps its cache warm.
+    warmth: Option<pgfo_api::status::Warmth>,
 }
 
 impl MemberReport {

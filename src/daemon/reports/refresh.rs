@@ -2,14 +2,17 @@
 
 use super::host::{Describer, TEMPORARY};
 use super::{MemberReport, Reports};
+use crate::authority::AuthorityPlace;
 use pgfo_actors::{CommitWatch, ReadinessConfig, postgres_of};
 use pgfo_api::call::{Access, Call, CallError};
+use pgfo_config::{Config, Placement};
 use pgfo_core::MemberView;
 use pgfo_events::MemberId;
 use pgfo_postgres::{Obstacle, obstacle_of};
 use pgfo_system::control::ControlError;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -24,7 +27,7 @@ const OBSTACLE_VALID_FOR: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Refresh {
-    /// The waiting commits and the obstacle to a promotion.
+    /// The waiting commits, the obstacle to a promotion, and what the host has in /etc/pgfo.
     State,
     /// The description of the host, unless the last one is recent enough.
     Host { age_max: Duration },
@@ -54,6 +57,9 @@ pub(crate) struct Refresher {
     pub(crate) reports: Reports,
     pub(crate) describer: Rc<Describer>,
     pub(crate) commits: CommitWatch,
+    pub(crate) config: watch::Receiver<Config>,
+    /// The configuration file.
+    pub(crate) path: PathBuf,
     pub(crate) view: watch::Receiver<MemberView>,
     pub(crate) readiness: watch::Receiver<ReadinessConfig>,
     pub(crate) searched_at: Cell<Option<Instant>>,
@@ -63,8 +69,14 @@ impl Refresher {
     /// Registers the handler of [`Refresh`].
     pub(crate) fn serve(self) {
         let calls = self.reports.0.calls.clone();
+        self.publish_places();
         let this = Rc::new(self);
         calls.serve(move |from, sections| Rc::clone(&this).refresh(from, sections));
+    }
+
+    fn publish_places(&self) {
+        self.reports.publish(|own| &mut own.authority, AuthorityPlace::of(&self.config.borrow(), &self.path));
+        self.reports.publish(|own| &mut own.shares_host, Placement::has_further());
     }
 
     async fn refresh(self: Rc<Self>, caller: MemberId, sections: Refresh) -> Result<(), ControlError> {
@@ -74,6 +86,7 @@ impl Refresher {
                 self.reports.publish(|own| &mut own.host, description);
             }
             Refresh::State => {
+                self.publish_places();
                 let me = self.reports.0.me;
                 self.reports
                     .publish(|own| &mut own.commits, self.commits.waiting().filter(|it| it.primary == me));

@@ -101,10 +101,7 @@ fn impact(member: MemberId, permanent: bool, view: &MemberView) -> Result<Impact
     };
     let (name, primary) = (view.settings.name(member), view.settings.name(primary));
     if standbys.needs(member, permanent) {
-        let why = format!(
-            "replication.policy is strict, and no other standby can confirm commits in place of {name}"
-        );
-        return Err(ControlError::new("needed-for-commits", why, STRICT_REMEDY));
+        return Err(needed_for_commits(name));
     }
     let (confirms, is_named) = (standbys.confirms(member), standbys.named.contains(&member));
     let (remaining, wanted) = (standbys.remaining_without(member), usize::from(standbys.policy.standbys));
@@ -123,6 +120,26 @@ fn impact(member: MemberId, permanent: bool, view: &MemberView) -> Result<Impact
     // A member that streams may be named at any moment.
     let excludes = !standbys.can_spare(member) || standbys.streaming.contains(&member);
     Ok(Impact { excludes, confirms, warning })
+}
+
+/// Returns the copies of each commit while a member is away, if they are fewer than the policy asks for. A standby replaces the primary.
+///
+/// # Errors
+/// Refuses if commits would wait.
+pub(crate) fn copies_without(member: MemberId, view: &MemberView) -> Result<Option<usize>, ControlError> {
+    let Some(standbys) = Standbys::of(view) else { return Ok(None) };
+    let is_primary = view.primary() == Some(member);
+    let remaining = standbys.remaining_without(member).saturating_sub(is_primary.into());
+    if (is_primary || standbys.confirms(member)) && remaining < standbys.required {
+        return Err(needed_for_commits(view.settings.name(member)));
+    }
+    Ok((remaining < usize::from(standbys.policy.standbys)).then_some(remaining + 1))
+}
+
+fn needed_for_commits(name: &str) -> ControlError {
+    let why =
+        format!("replication.policy is strict, and no other standby can confirm commits in place of {name}");
+    ControlError::new("needed-for-commits", why, STRICT_REMEDY)
 }
 
 /// Refuses if the primary keeps running without its daemon, and its last known setting cannot do without this member.
@@ -195,6 +212,7 @@ pub(super) fn confirming_step(member: MemberId, view: &MemberView, config: &Conf
     });
     let is_other_kind = view.primary() == Some(member)
         || !view.votes(member)
+        || view.settings.is_in_maintenance(member)
         || has_upstream
         || view.primary().is_some_and(|primary| view.is_second_choice(member, primary) && obstacle.is_none())
         || matches!(obstacle, Some(SyncObstacle::OptedOut | SyncObstacle::Delayed | SyncObstacle::FsyncOff));

@@ -5,7 +5,7 @@ mod adoption;
 pub(super) mod adoption_loss;
 pub(super) mod answers;
 pub(super) mod commands;
-mod exclusion;
+pub(crate) mod exclusion;
 mod export;
 pub(super) mod feed;
 mod follower;

@@ -172,6 +172,12 @@ impl Checker<'_> {
             true => Check::forbids("successor", format!("{name} does not stream from the primary")),
             false => Check::fine("successor", format!("{name} is streaming and can be promoted")),
         }];
+        if view.settings.is_in_maintenance(to) {
+            let text = format!(
+                "{name} is in maintenance: choose another standby, or run `pgfo maintenance end {name}`"
+            );
+            checks.push(Check::forbids("maintenance", text));
+        }
         checks.extend(data_check(view, to, request.accepts_difference));
         checks.extend(switchover_checks::election(view, to));
         checks.extend(switchover_checks::votes(view, *primary, to));

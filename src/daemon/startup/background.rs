@@ -8,6 +8,7 @@ use crate::health::components::{OwnParts, check_units};
 use crate::health::saved_config::SavedConfig;
 use crate::hooks::HookParts;
 use crate::overrides;
+use crate::plans::{PlanStore, Planner};
 use crate::reports::Reports;
 use crate::tasks::archive_watch::ArchiveWatch;
 use crate::tasks::blocked_replay::BlockedReplay;
@@ -38,6 +39,7 @@ use crate::tasks::subscriptions::SubscriptionTask;
 use crate::tasks::{cpu_priority, vip, vip_clients};
 use crate::verification::Verifier;
 use crate::wal_store::{self, LoginChecks, OwnWal, SharedFiles, StoreParts, StoreTask};
+use crate::warming::Warmer;
 use pgfo_actors::{
     PoolerDrivers, Watchdog, beat, listen_to_peers, run_readiness_checks, sleep_about, spawn_vital,
     watch_postmaster,
@@ -245,6 +247,11 @@ pub(super) fn manage(
     rejoin_orders: mpsc::Receiver<RejoinRequest>,
     rejoin_jobs: mpsc::Receiver<RejoinJob>,
 ) -> anyhow::Result<()> {
+    parts.reports.publish(|own| &mut own.boot, format!("{:032x}", { pgfo_system::os::boot_id()?.0 }));
+    if config.postgres.is_some() {
+        let store = PlanStore::new(parts.calls.clone(), parts.view.clone(), parts.configured.subscribe());
+        maintain(parts, |_| Planner::new(store, api.clone(), parts.reports.clone(), parts.path.clone()));
+    }
     run_hooks(parts, api);
     check_units(config, &parts.path, &parts.findings)?;
     let reporting = overrides::report(parts.configured.subscribe(), parts.findings.clone());
@@ -360,6 +367,7 @@ fn maintain_postgres(
     maintain(parts, |context| {
         Verifier::new(context, parts.calls.clone(), parts.reports.clone(), parts.observer(Actor::Daemon))
     });
+    maintain(parts, |context| Warmer::new(context, parts.calls.clone(), parts.reports.clone()));
     maintain(parts, |_| DefaultMode::new(parts.calls.clone(), parts.claims.clone()));
     maintain(parts, |_| CommitGuardTask::new(&parts.path, &postgres.data_directory, &config.log.directory));
 }

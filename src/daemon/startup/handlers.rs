@@ -84,6 +84,8 @@ fn register_report(parts: &Parts) {
         reports: parts.reports.clone(),
         describer: Describer::serve(&parts.calls, parts.configured.subscribe()),
         commits: parts.commits.clone(),
+        config: parts.configured.subscribe(),
+        path: parts.path.clone(),
         view: parts.view.clone(),
         readiness: parts.readiness.subscribe(),
         searched_at: std::cell::Cell::default(),

@@ -29,7 +29,7 @@ use pgfo_config::Config;
 use pgfo_core::MemberView;
 use pgfo_events::MemberId;
 use pgfo_peer::unix_now;
-use pgfo_system::os;
+use pgfo_system::{advice, os};
 use snapshot::Snapshot;
 use std::cell::RefCell;
 use std::pin::Pin;
@@ -97,6 +97,10 @@ impl Status {
     }
 
     fn inputs(&self, view: &MemberView, config: &Config) -> StatusInputs {
+        // Advice is also pasted on the other members' hosts.
+        if view.settings.ids().any(|m| self.reports.of(m).shares_host.get().is_some_and(|shares| **shares)) {
+            advice::name_cluster(&config.cluster.name);
+        }
         let now = Instant::now();
         let Checked { reports, ahead, stale_lock, rejoin, list_stored } =
             self.last_refresh.results(now, CHECKED_VALID_FOR);
@@ -140,7 +144,7 @@ impl Status {
                     let (voter, member) = (view.settings.name(voter), view.settings.name(member));
                     Some(format!(
                         "the removal of {member} is pending on {voter}, which would not vote for {member}; repeat the command, or cancel \
-                         the change with `pgfo member withdraw` on {voter}"
+                         the change with `pgfo member withdraw --on {voter}` there"
                     ))
                 })
             }),
@@ -157,6 +161,10 @@ impl Status {
             replay: self.notices.replay_speeds(),
             stalls: self.notices.stalls(),
             claim: self.claims.most_urgent(view),
+            plans: config.overrides.plans.clone(),
+            unix_now: unix_now(),
+            warmth: reachable().filter_map(|m| Some((m, (**self.reports.of(m).warmth.get()?)?))).collect(),
+            authorities: reachable().filter_map(|m| Some((m, Option::clone(self.reports.of(m).authority.get()?)?))).collect(),
             shutdown: (view.settings.ids().filter(|m| *m == view.me() || view.heartbeat(*m).is_some()))
                 .find_map(|member| Option::clone(self.reports.of(member).shutdown.get()?)),
             past_stalls: self.reports.stalls_of(view.me()),

@@ -1,6 +1,7 @@
 //! Removes the values of settings and the rules from the inputs of a status that a client without a login can read.
 
 use crate::health::local_status::StatusInputs;
+use pgfo_config::JobState;
 use pgfo_core::MemberView;
 use pgfo_events::Readiness;
 use pgfo_system::finding::Check;
@@ -46,6 +47,15 @@ pub(super) fn conceal(view: &mut MemberView, inputs: &mut StatusInputs) {
             .for_each(|why| "`pgfo status` on a member shows the details".clone_into(why));
         data.differences.iter_mut().for_each(|it| (it.database, it.relation) = (None, None));
     }
+    for (id, job) in inputs.plans.clone().jobs() {
+        if let JobState::Skipped { at, .. } = job.state {
+            inputs.plans.set_state(
+                id,
+                JobState::Skipped { why: "`pgfo schedule` on a member shows why".to_owned(), at },
+            );
+        }
+    }
+    inputs.authorities.clear();
     let peers = view.peers.iter_mut().map(|peer| &mut peer.readiness);
     for readiness in peers.chain([&mut view.health.readiness]).flatten() {
         let Readiness { found, .. } = Arc::make_mut(readiness);

@@ -1,8 +1,8 @@
 //! Builds the report for `pgfo status` from this member's view of the cluster.
 
 use super::snapshot::{Snapshot, reported_lease_end};
+use crate::authority;
 use crate::comparison::sentences;
-use crate::health::data;
 use crate::health::exposure::failover_loss;
 use crate::health::faults::faults;
 use crate::health::instances::{is_unidentified, takes_writes};
@@ -12,6 +12,7 @@ use crate::health::readiness;
 use crate::health::replay::backlog;
 use crate::health::replication;
 use crate::health::sites::{sites, words};
+use crate::health::{data, plans};
 use crate::requests::{pause, switchover};
 use pgfo_actors::postgres_of;
 use pgfo_api::operation::Claim;
@@ -28,6 +29,7 @@ use pgfo_operator::{Facts, PlannedWork, forecast};
 use pgfo_postgres::pooler::Trouble;
 use pgfo_set_up::network::ports_hint;
 use pgfo_story::refusal;
+use pgfo_system::advice;
 
 pub(super) fn status(snapshot: &Snapshot, config: &Config, inputs: &StatusInputs) -> StatusReport {
     let (view, primary) = (&snapshot.view, snapshot.primary());
@@ -50,6 +52,7 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, inputs: &StatusInputs
             .into_iter()
             .flat_map(|it| sentences::faults(&sentences::without_refusals(it, refuses_clients))),
     );
+    faults.extend(plans::faults(&inputs.plans, primary.map(|it| view.settings.name(it)), inputs.unix_now));
     let small_loss = failover_loss.as_ref().filter(|loss| !loss.is_fault()).map(FailoverLoss::sentence);
     let health = if primary.is_none() {
         Health::NoPrimary
@@ -99,6 +102,7 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, inputs: &StatusInputs
         switchover: switchover::last_seen(view),
         shutdown: inputs.shutdown.clone(),
         operation: inputs.claim.as_ref().map(Claim::seen),
+        schedule: plans::schedule(&inputs.plans),
         voters: view.quorum().voters,
         quorum: view.quorum().needed(),
         fencing: fencing(view.settings.fencing).to_owned(),
@@ -120,6 +124,8 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, inputs: &StatusInputs
         lost_commits: crate::health::losses::seen(view),
         replication: replication::commits::report(view, primary, facts),
     };
+    report.hints.extend(plans::preference_hint(config, &report));
+    report.hints.extend(authority::hint(config, &inputs.authorities));
     report.hints.extend(data::overdue(config, &report.members));
     report.hints.extend(report.stalls.iter().filter_map(StallMargin::warning));
     if let Some(seen) = replication::waiting::current(view, primary, inputs.commits_waiting.as_ref()) {
@@ -129,7 +135,22 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, inputs: &StatusInputs
     if primary.is_some() {
         add_replay(&mut report, view, facts, inputs);
     }
+    name_cluster(&mut report);
     report
+}
+
+/// Adds the cluster to every command in the report, if a member's host has several.
+fn name_cluster(report: &mut StatusReport) {
+    for remedy in report.faults.iter_mut().filter_map(|fault| fault.remedy.as_mut()) {
+        remedy.arguments.extend(advice::cluster_arguments());
+    }
+    let faults = report.faults.iter_mut().map(|fault| &mut fault.what);
+    let findings = report.findings.iter_mut().flat_map(|finding| [&mut finding.what, &mut finding.remedy]);
+    let reasons =
+        report.members.iter_mut().flat_map(|m| m.unable_because.iter_mut().chain(&mut m.unelectable_because));
+    for text in faults.chain(findings).chain(reasons).chain(&mut report.complaints).chain(&mut report.hints) {
+        *text = advice::completed(text).into_owned();
+    }
 }
 
 /// Adds the expected failover time and the findings about replay. Both depend on the successor.
@@ -296,6 +317,8 @@ fn member(
         votes: view.settings.votes(member),
         location: view.settings.location(member).unwrap_or_default().to_owned(),
         passive: view.is_passive(member),
+        maintenance: plans::maintenance_of(&inputs.plans, view.settings.name(member), inputs.unix_now),
+        warmth: if primary == Some(member) { None } else { inputs.warmth.get(&member).copied() },
         data: inputs.data.get(&member).cloned().map(|own| match primary == Some(member) {
             true => DataReport {
                 compared_at: inputs.data.values().filter_map(|it| it.compared_at).max(),

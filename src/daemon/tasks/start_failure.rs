@@ -133,7 +133,7 @@ fn finding(failure: StartFailure) -> Finding {
         StartFailure::Host(why) => Finding::new(
             Check::StartFails,
             why,
-            "correct that, and start its unit with `systemctl start` unless PostgreSQL starts automatically",
+            "correct that, and run `pgfo postgres start` unless PostgreSQL starts automatically",
         ),
         StartFailure::Data(why) => Finding::new(
             Check::RecoveryFails,

@@ -61,7 +61,7 @@ pub(super) fn serve(calls: &Calls, context: &Context, shared: Shared) {
     });
 }
 
-pub(super) fn local_instance(config: &Config, shared: &Shared) -> anyhow::Result<Instance> {
+pub(crate) fn local_instance(config: &Config, shared: &Shared) -> anyhow::Result<Instance> {
     let postgres = config.postgres.as_ref().context("the member has no PostgreSQL")?;
     let connector = settings::local(config)?.context("the member has no conninfo")?;
     Ok(Instance { data_dir: postgres.data_directory.clone(), connector, shared: shared.clone() })

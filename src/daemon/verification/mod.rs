@@ -3,7 +3,7 @@
 //! After each start of PostgreSQL, the files are compared before the member counts again. After a recovery, the pages of all files that
 //! have changed lately follow at the full rate. Otherwise one pass over all pages is spread over half of `verify.period`.
 
-mod calls;
+pub(crate) mod calls;
 mod known;
 mod requested;
 mod saved;

@@ -509,7 +509,7 @@ impl StoreTask {
             ),
             Failure::Stranded(why) => (
                 format!("{why}, and the store keeps its WAL until a standby has caught up; until then, an adoption would replay it"),
-                "start a standby and its daemon, run `pgfo rejoin` for it, or remove the standbys that are lost".to_owned(),
+                "start a standby and its daemon, run `pgfo rejoin NAME` for it, or remove the standbys that are lost".to_owned(),
             ),
             Failure::SetAsideLimit(_) => (
                 format!("it must set aside more WAL, and the total would exceed wal_store.size_max ({limit})"),
@@ -527,7 +527,7 @@ impl StoreTask {
         let remedy = match refused {
             Ok(Refused::ForGood { remedy, .. }) => remedy,
             Ok(_) if error.outcome == ProbeOutcome::TooManyClients => {
-                "raise max_wal_senders on all data members, and run `pgfo restart`".to_owned()
+                "raise max_wal_senders on all data members, and run `pgfo restart --all`".to_owned()
             }
             Ok(_) => return self.refusal = None,
             Err(_) => "correct the member's conninfo".to_owned(),

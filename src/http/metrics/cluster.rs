@@ -5,7 +5,7 @@ use pgfo_api::assessment::{Assessment, BlockerKind, FAILOVER_IMPOSSIBLE, Level, 
 use pgfo_api::locations::Site;
 use pgfo_api::stalls::StallMargin;
 use pgfo_api::status::{Member, Role, State, StatusReport};
-use pgfo_system::runbook::Heading;
+use pgfo_system::runbook::{Heading, anchor};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -192,6 +192,16 @@ fn members(out: &mut Exposition, status: &StatusReport) {
     each_member(out, status, "pgfo_member_reachable", "Whether the member's heartbeats arrive.", |member| {
         Some(is_reachable(member).into())
     });
+    each_member(out, status, "pgfo_member_maintenance", "Whether the member is in maintenance.", |member| {
+        Some(member.maintenance.is_some().into())
+    });
+    each_member(
+        out,
+        status,
+        "pgfo_member_warm_percent",
+        "The part of the primary's hot data that the successor has in memory.",
+        |member| member.warmth.map(|warmth| warmth.percent()),
+    );
     each_member(
         out,
         status,
@@ -258,14 +268,4 @@ fn each_member(
         .iter()
         .filter_map(|member| Some((vec![("member", member.name.as_str())], value(member)?)));
     out.gauges(name, help, series);
-}
-
-/// Returns the anchor that a Markdown viewer gives a heading.
-pub(super) fn anchor(heading: &str) -> String {
-    heading
-        .to_lowercase()
-        .replace(' ', "-")
-        .chars()
-        .filter(|c| c.is_alphanumeric() || "-_".contains(*c))
-        .collect()
 }

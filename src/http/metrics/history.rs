@@ -39,6 +39,8 @@ pub(super) fn write(out: &mut Exposition, status: &StatusReport, history: Option
     out.series("pgfo_failover_phase_seconds_count", phases().map(|(labels, total)| (labels, total.count)));
 
     let last = recent.iter().find(|incident| incident.outcome == IncidentOutcome::Failover);
+    // The shipped alert takes the latest time of all members.
+    let last = last.filter(|last| !last.noticed_late);
     let began = last.map(|last| last.began_ms / 1_000);
     out.gauge("pgfo_last_failover_timestamp_seconds", "When the last failover began.", began);
     let outage = last.and_then(|last| last.outage_max_ns).map(seconds);

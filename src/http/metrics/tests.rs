@@ -12,6 +12,10 @@ const DASHBOARD: &str = include_str!("../../../contrib/grafana/pgfo.json");
 
 /// Returns the series of a cluster in which every metric has a value.
 fn all_series() -> String {
+    series_after_failover(false)
+}
+
+fn series_after_failover(noticed_late: bool) -> String {
     let fault =
         json!({"kind": "commits-lost", "what": "", "runbook": "Commits were lost", "level": "warning"});
     let finding = json!({"member": "b", "check": "slot", "hint": false, "what": "", "remedy": ""});
@@ -27,7 +31,7 @@ fn all_series() -> String {
             "members": [
                 {"name": "a", "role": "primary", "state": "running", "votes": true, "lag_bytes": 0, "location": "", "passive": false},
                 {"name": "b", "role": "standby", "state": "streaming", "votes": true, "lag_bytes": 7, "electable": true, "data": {},
-                 "location": "", "passive": false},
+                 "location": "", "passive": false, "warmth": {"hot_bytes": 8, "warm_bytes": 6, "unfitting_bytes": 0}},
                 {"name": "w", "role": "witness", "state": "not heard", "votes": true, "location": "", "passive": false},
             ],
             "replication": {
@@ -45,13 +49,18 @@ fn all_series() -> String {
         "incidents": {
             "recent": [
                 {"outcome": "switchover", "began_ms": 9_000},
-                {"outcome": "failover", "began_ms": 5_000, "outage_max_ns": 250_000_000,
+                {"outcome": "failover", "began_ms": 5_000, "noticed_late": noticed_late, "outage_max_ns": 250_000_000,
                  "phases": [{"name": "vote", "label": "vote", "took_ns": 500_000_000}]},
             ],
             "totals": {"failovers": 1, "phases": {"vote": {"count": 1, "took_ns": 500_000_000}}},
         },
     });
     own_series("c", "b", &LocalRole::default(), Some(&serde_json::from_value(monitoring).unwrap()))
+}
+
+#[test]
+fn a_member_that_missed_the_last_failover_does_not_date_it() {
+    assert!(!series_after_failover(true).lines().any(|line| line.starts_with("pgfo_last_failover")));
 }
 
 #[test]
@@ -69,6 +78,8 @@ fn the_values_follow_the_daemons_answer() {
         "pgfo_planned_work_overdue{kind=\"rejoin\"} 1",
         "pgfo_member_reachable{member=\"w\"} 0",
         "pgfo_member_ready{member=\"b\"} 0",
+        "pgfo_member_maintenance{member=\"b\"} 0",
+        "pgfo_member_warm_percent{member=\"b\"} 75",
         "pgfo_unacknowledged_loss_transactions 3",
         "pgfo_stall_longest_seconds{kind=\"host\"} 2",
         "pgfo_stall_tolerated_seconds{kind=\"host\"} 2.5",
@@ -136,8 +147,11 @@ fn the_alerts_and_the_dashboard_use_only_metrics_that_exist() {
 
 #[test]
 fn every_alert_is_documented_and_links_to_a_heading_of_the_runbook() {
-    let anchors: Vec<String> =
-        RUNBOOK.lines().filter_map(|line| line.strip_prefix("### ")).map(cluster::anchor).collect();
+    let anchors: Vec<String> = RUNBOOK
+        .lines()
+        .filter_map(|line| line.strip_prefix("### "))
+        .map(pgfo_system::runbook::anchor)
+        .collect();
     let page = format!("runbook_url: \"file://{}#", pgfo_system::runbook::PAGE);
     let mut names = BTreeSet::new();
     for alert in ALERTS.split("- alert: ").skip(1) {
@@ -147,7 +161,9 @@ fn every_alert_is_documented_and_links_to_a_heading_of_the_runbook() {
             // The label's values are the anchors of the headings that the daemon names.
             "{{ $labels.runbook }}" => {
                 assert!(
-                    Heading::ALL.iter().all(|heading| anchors.contains(&cluster::anchor(heading.text())))
+                    Heading::ALL
+                        .iter()
+                        .all(|heading| anchors.contains(&pgfo_system::runbook::anchor(heading.text())))
                 );
             }
             anchor => assert!(anchors.iter().any(|it| it == anchor), "{name}: {anchor}"),

@@ -4,6 +4,7 @@ mod assets;
 pub mod demo;
 mod events;
 mod report;
+mod runbook;
 
 use super::response::{self, Response};
 use super::source::Source;
@@ -22,6 +23,7 @@ pub(super) async fn respond(source: &Rc<Source>, request: &Parts) -> Option<Resp
             }))
         }
         "/ui/report" => Some(report::respond(&source.control_socket(), request).await),
+        "/ui/runbook" => Some(runbook::respond()),
         path => assets::respond(path),
     }
 }

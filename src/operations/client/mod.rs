@@ -4,6 +4,7 @@ pub mod call;
 pub mod commit_check;
 pub mod exclusion;
 pub mod pause;
+pub mod plans;
 pub mod request;
 pub mod shutdown;
 pub mod switchover;

@@ -5,7 +5,11 @@ use super::commit_check::{Writable, await_commit};
 use super::request::{Submission, submit};
 use super::shutdown::{self, ShowProgress, ShutdownEnd, Unprepared};
 use super::status;
-use pgfo_api::switchover::{Answer, Check, ListUnlogged, POOLER_CHECK, UNLOGGED_CHECK};
+use pgfo_api::call::CallError;
+use pgfo_api::shutdown::{ShutdownProgress, ShutdownStep};
+use pgfo_api::status::bytes;
+use pgfo_api::switchover::{Answer, Check, ListUnlogged, OUTAGE_CHECK, POOLER_CHECK, UNLOGGED_CHECK};
+use pgfo_api::warmth::{CACHE_CHECK, WarmUp, WarmedUp};
 use pgfo_config::Config;
 use pgfo_core::Nanos;
 use pgfo_host::exit::{Exit, Refusal};
@@ -17,6 +21,9 @@ use std::time::{Duration, Instant};
 const PROMOTION_MAX: Duration = Duration::from_secs(60);
 /// A longer outage is shown as a warning.
 const OUTAGE_QUICK_MS: u64 = 5_000;
+/// Without a timeout, the successor gets this time to load the primary's hot blocks.
+const WARMING_MAX: Duration = Duration::from_secs(300);
+const WARMING_REPLY_MAX: Duration = Duration::from_secs(15);
 /// The timeout for the primary's search for unlogged tables.
 const UNLOGGED_WITHIN: Duration = Duration::from_secs(15);
 
@@ -108,17 +115,24 @@ impl<'a> Switchover<'a> {
             return Ok(this);
         }
         let left = || limit.map(|limit| limit.saturating_sub(begun.elapsed()));
+        let warming_max = left().map_or(WARMING_MAX, |left| left / 2);
+        let cache =
+            this.answer.to.as_ref().map(|to| warm(config, to, !dry_run, warming_max, &show)).transpose()?;
         let prepared = shutdown::prepare(config, &this.answer.primary, left(), &show)?;
         let outage_ms = prepared.as_ref().ok().map(|it| it.switchover_ms);
         let check = match prepared {
             Ok(estimate) => {
                 let text = shutdown::describe_outage(&estimate, estimate.switchover_ms);
                 match estimate.switchover_ms > OUTAGE_QUICK_MS {
-                    true => Check::note("outage", format!("{text}; a lighter write load would shorten that")),
-                    false => Check::fine("outage", text),
+                    true => {
+                        Check::note(OUTAGE_CHECK, format!("{text}; a lighter write load would shorten that"))
+                    }
+                    false => Check::fine(OUTAGE_CHECK, text),
                 }
             }
-            Err(Unprepared::Skipped(why)) => Check::note("outage", format!("the outage is unknown: {why}")),
+            Err(Unprepared::Skipped(why)) => {
+                Check::note(OUTAGE_CHECK, format!("the outage is unknown: {why}"))
+            }
             Err(Unprepared::Interrupted(why)) => {
                 return Err(overtaken(&format!(
                     "PostgreSQL on {} has failed during its checkpoint ({why})",
@@ -126,7 +140,7 @@ impl<'a> Switchover<'a> {
                 )));
             }
             Err(Unprepared::Stalled(why)) => Check::forbids(
-                "outage",
+                OUTAGE_CHECK,
                 format!("{why}, so the shutdown would hang: check the primary's disks and its log"),
             ),
         };
@@ -140,9 +154,15 @@ impl<'a> Switchover<'a> {
             let expected = Duration::from_millis(outage_ms.unwrap_or(0));
             this = send(false, left().unwrap_or(PROMOTION_MAX + 3 * expected))?;
         }
-        this.answer.checks.push(check);
+        this.answer.checks.extend(cache.flatten().into_iter().chain([check]));
         this.answer.outage_ms = outage_ms;
         Ok(this)
+    }
+
+    /// Returns the refusal with all checks that forbid the switchover, if there is one.
+    pub fn refusal(&self) -> Option<Refusal> {
+        let reasons = self.answer.checks.iter().filter(|it| it.forbids).map(|it| it.says.as_str());
+        self.is_forbidden().then(|| Refusal::refused(Vec::from_iter(reasons).join("; ")))
     }
 
     pub fn is_forbidden(&self) -> bool {
@@ -161,6 +181,49 @@ impl<'a> Switchover<'a> {
         let shutdown = seen.is_ok().then(|| shutdown::end(self.config, former));
         Some(Outcome { seen, took, shutdown })
     }
+}
+
+/// Measures how warm the successor is, and with `reads` first loads what it lacks. A cold cache prevents no switchover.
+fn warm(
+    config: &Config,
+    to: &str,
+    reads: bool,
+    limit: Duration,
+    show: &ShowProgress,
+) -> Result<Option<Check>, Refusal> {
+    let (begun, mut request) = (Instant::now(), WarmUp { continues: false, reads });
+    let check = loop {
+        match call(config, to, &request, WARMING_REPLY_MAX)? {
+            Ok(WarmedUp::Off) | Err(CallError::Unsupported) => break None,
+            Ok(WarmedUp::Done(warmth)) if warmth.unfitting_bytes > 0 => {
+                break Some(Check::note(CACHE_CHECK, warmth.sentence(to)));
+            }
+            Ok(WarmedUp::Done(warmth)) => break Some(Check::fine(CACHE_CHECK, warmth.sentence(to))),
+            Ok(WarmedUp::Running(warmth)) if begun.elapsed() < limit => show(Some(&ShutdownProgress {
+                member: to.to_owned(),
+                step: ShutdownStep::Warming,
+                elapsed_s: begun.elapsed().as_secs(),
+                done_bytes: Some(warmth.warm_bytes),
+                left_s: None,
+            })),
+            Ok(WarmedUp::Running(warmth)) => {
+                let text = format!(
+                    "{to} has only reached {} of the primary's hot data in time",
+                    bytes(warmth.warm_bytes)
+                );
+                break Some(Check::note(CACHE_CHECK, text));
+            }
+            Err(why) => {
+                break Some(Check::note(
+                    CACHE_CHECK,
+                    format!("it is unknown how warm the cache of {to} is: {why}"),
+                ));
+            }
+        }
+        request.continues = true;
+    };
+    show(None);
+    Ok(check)
 }
 
 /// A refusal would promise that nothing has changed.

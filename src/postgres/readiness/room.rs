@@ -18,7 +18,7 @@ pub(super) const QUERIES: &[Query] = &[
     Query::new(
         Check::WalSenders,
         "SELECT format('%s is %s, which leaves too little room for a rejoin or a base backup', name, most), \
-         format('raise it to at least %s on every data member, and run `pgfo restart`', needed) FROM (SELECT \
+         format('raise it to at least %s on every data member, and run `pgfo restart --all`', needed) FROM (SELECT \
          'max_wal_senders', {followers} + 6 UNION ALL SELECT 'max_replication_slots', count(*) + 2 \
          FROM pg_replication_slots WHERE NOT temporary OR starts_with(slot_name::text, 'pgfo_wal_store_')) \
          s (name, needed), CAST(current_setting(name) AS int) most WHERE most < needed AND {followers} > 0",

@@ -229,6 +229,9 @@ checks! {
     Upgrade = "upgrade", Fault, UpgradeUnfinished, Noted;
     Migration = "migration", Fault, MigrationUnfinished, NoSwitchover;
     Upkeep = "upkeep", Fault, DaemonTrouble, NoSwitchover;
+    Schedule = "schedule", Fault, DaemonTrouble, Noted;
+    /// The successor cannot warm its cache, or does not know all hot blocks.
+    Warming = "warming", Hint, FailoverWouldFail, Ignored;
     Role = "role", Fault, DaemonTrouble, NoSwitchover;
 
     // The routing of clients.

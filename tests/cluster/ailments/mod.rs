@@ -368,14 +368,14 @@ fn follow_advice(cluster: &Cluster) {
                 .then(|| format!("rejoin {name} --rebuild"));
             let needs_restart = advice.lines().any(|it| {
                 it.starts_with(name)
-                    && (it.contains("`pgfo restart`")
+                    && (it.contains(&format!("`pgfo restart --on {name}"))
                         || it.contains("restart its PostgreSQL")
                         || it.contains("restart PostgreSQL"))
             });
             if let Some(command) = advised.or_else(|| needs_restart.then(|| format!("restart {name}"))) {
                 println!("pgfo {command}: {:?}", pgfo(cluster, &command));
             } else if !node.is_postgres_running()
-                && (advice.contains("start its unit") || advice.contains("start it manually"))
+                && (advice.contains("run `pgfo postgres start") || advice.contains("start it manually"))
             {
                 boot(node);
             }

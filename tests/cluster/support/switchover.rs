@@ -8,12 +8,12 @@ pub(crate) fn switch_over(node: &Node, more: &[&str]) -> (i32, String) {
     super::pgfo(node, &arguments)
 }
 
-/// Returns the output of a dry run once no check blocks the switchover. The primary decides, based on the heartbeats that it
+/// Returns all checks of a dry run once none blocks the switchover. The primary decides, based on the heartbeats that it
 /// has received.
 pub(crate) fn ready(primary: &Node, to: &str) -> String {
     let deadline = super::within(20);
     loop {
-        let (code, text) = switch_over(primary, &["--to", to, "--dry-run"]);
+        let (code, text) = switch_over(primary, &["--to", to, "--dry-run", "--verbose"]);
         if code == 0 {
             return text;
         }

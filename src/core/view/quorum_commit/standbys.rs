@@ -312,9 +312,15 @@ impl MemberView {
     /// Returns the members that commits should wait for.
     pub fn confirming_standbys(&self, state: &SyncState) -> Vec<MemberId> {
         let named = self.named_standbys(state);
-        let confirming =
+        let able =
             self.settings.others().filter(|member| self.should_confirm(*member, named.contains(member)));
-        self.spread(state, confirming.collect(), &named)
+        let mut confirming: Vec<MemberId> = able.collect();
+        // Q7: a member in maintenance confirms only if commits would otherwise wait.
+        let stays = |member: &MemberId| !self.settings.is_in_maintenance(*member);
+        if confirming.iter().copied().filter(stays).count() >= usize::from(self.sync_count_min(state)) {
+            confirming.retain(stays);
+        }
+        self.spread(state, confirming, &named)
     }
 
     /// Q7: returns the setting that this primary should have.

@@ -45,6 +45,15 @@ fn standbys(view: &MemberView) -> impl Iterator<Item = MemberId> {
     })
 }
 
+/// Returns whether a member confirms commits unless it has a fault or work is planned on it.
+pub(crate) fn is_meant_to_confirm(view: &MemberView, member: MemberId) -> bool {
+    use SyncObstacle::{Cascades, Delayed, FsyncOff, OptedOut};
+    let obstacle = view.sync_standing_of(member).and_then(|it| it.obstacle);
+    standbys(view).any(|standby| standby == member)
+        && view.votes(member)
+        && !matches!(obstacle, Some(OptedOut | FsyncOff | Delayed | Cascades))
+}
+
 /// Returns the faults of a cluster whose primary works, the most severe first.
 pub(crate) fn with_primary(view: &MemberView, primary: MemberId, excluded: &[MemberId]) -> Vec<HealthFault> {
     let mut found = Vec::new();
@@ -83,6 +92,7 @@ fn why_not_confirming(
         || view.settings.ids().any(|it| finding_of(view, it, &[Check::SyncName]).is_some());
     match standing.as_ref().map(|it| it.obstacle) {
         _ if !view.votes(member) => "it has no vote",
+        _ if view.settings.is_in_maintenance(member) => "it is in maintenance",
         _ if excluded.contains(&member) => "work is planned on it",
         None => "its daemon is unreachable",
         _ if postgres.is_some_and(|it| !it.alive) => "its PostgreSQL is not running",
@@ -146,15 +156,13 @@ fn copies_missing(view: &MemberView, seen: &Confirmations<'_>, excluded: &[Membe
         _ => format!("each commit has only {copies} copies instead of {configured}"),
     }];
     parts.extend(reasons(view, seen, excluded));
-    let lasts = |member: &MemberId| {
-        use SyncObstacle::{Cascades, Delayed, FsyncOff, OptedOut};
-        let obstacle = view.sync_standing_of(*member).and_then(|it| it.obstacle);
-        !view.votes(*member) || matches!(obstacle, Some(OptedOut | FsyncOff | Delayed | Cascades))
-    };
-    parts.push(match standbys(view).filter(|member| !lasts(member)).count() {
+    parts.push(match members(view).filter(|member| is_meant_to_confirm(view, *member)).count() {
         0 => "add a standby with `pgfo invite`, or run `pgfo replication asynchronous`".to_owned(),
         able if able < usize::from(figures.standbys) => {
             format!("add a standby with `pgfo invite`, or run `pgfo replication quorum --standbys {able}`")
+        }
+        _ if standbys(view).any(|member| view.settings.is_in_maintenance(member)) => {
+            "a standby counts again once its maintenance is over and it has caught up".to_owned()
         }
         _ => "a standby counts again once it streams and has caught up".to_owned(),
     });
@@ -185,12 +193,13 @@ fn copies_in_one_location(
     Some([vec![what], reasons(view, seen, excluded), vec![remedy.to_owned()]].concat().join("; "))
 }
 
-/// The state "primary alone" is reported as missing copies, or as a pause.
+/// The state "primary alone" is reported as missing copies, or as a pause. Without a standby, there is no election that could wait.
 fn failover_would_wait(view: &MemberView, seen: &Confirmations<'_>, primary: MemberId) -> Option<String> {
+    members(view).find(|member| *member != primary && !view.settings.is_witness(*member))?;
     let needed = would_await(view, |_| false).filter(|_| seen.state.rule != SyncRule::ALONE)?;
     let reason = |member: &MemberId| {
         Some(format!(
-            "the position of {} would prove nothing, because {}",
+            "an election could not use the WAL of {}, because {}",
             view.settings.name(*member),
             unusable(view, *member)?
         ))
@@ -198,9 +207,14 @@ fn failover_would_wait(view: &MemberView, seen: &Confirmations<'_>, primary: Mem
     let why: Vec<String> = needed.iter().filter(|member| **member != primary).filter_map(reason).collect();
     let has_postgres = needed.iter().any(|member| *member != primary && !view.settings.is_witness(*member));
     let receiver = if has_postgres { "PostgreSQL" } else { "daemon" };
+    // A witness that still receives WAL has the second copy of each commit.
+    let remedy = if !has_postgres && needed.iter().all(|member| *member == primary || view.reaches(*member)) {
+        "bring a standby back, and let it catch up".to_owned()
+    } else {
+        format!("bring that member back, or stop its {receiver} so that commits no longer depend on it")
+    };
     Some(format!(
-        "if {} failed now, no standby would take over, because an acknowledged commit may be only on {}; {}; bring \
-         that member back, or stop its {receiver} so that commits no longer depend on it",
+        "if {} failed now, no standby would take over, because an acknowledged commit may be only on {}; {}; {remedy}",
         view.settings.name(primary),
         names(view, &needed),
         why.join("; ")

@@ -64,6 +64,21 @@ impl Case {
         self
     }
 
+    /// Declares a member away for one minute.
+    fn maintained(mut self, member: MemberId) -> Self {
+        let settings = &mut self.published.view.settings;
+        settings.extensions.in_maintenance.push(member);
+        let declared = pgfo_config::Maintenance {
+            until: 60,
+            by: "dba".to_owned(),
+            reason: String::new(),
+            boot: None,
+            was_down: false,
+        };
+        self.inputs.plans.set_maintenance(settings.name(member), Some(declared));
+        self
+    }
+
     /// Pauses the cluster for one minute.
     fn paused(mut self) -> Self {
         let (pause, pauses) =
@@ -271,4 +286,17 @@ fn a_stream_is_stalled_only_if_a_complete_record_does_not_arrive() {
         !is_stalled(|_| LSN, |_| PostgresState { replayed: Some(Lsn(1)), ..standby(0, true) }),
         "delayed"
     );
+}
+
+#[test]
+fn maintenance_explains_only_the_absence_of_its_member_and_only_for_its_time() {
+    let away = || Case::healthy().maintained(N2).without(N2);
+    away().is(Level::Ok, Some(BlockerKind::NoQuorum), &[]);
+    assert_eq!(Case::healthy().maintained(N2).successor().unwrap(), "n3");
+    assert_eq!(away().without(N3).assessed().level, Level::Critical);
+    assert_eq!(away().stopped(N3).assessed().level, Level::Warning);
+    let mut late = away();
+    late.inputs.unix_now = 60;
+    assert_eq!(late.assessed().level, Level::Critical);
+    Case::healthy().maintained(N1).is(Level::Warning, None, &["primary-in-maintenance"]);
 }

@@ -13,6 +13,7 @@ import { bytes, counted, duration, known, moment } from './format.js';
  * @property {number} number
  * @property {string} outcome
  * @property {number} began_ms
+ * @property {boolean} [noticed_late]
  * @property {string} headline
  * @property {?string} cause_words
  * @property {boolean} cause_is_certain
@@ -67,19 +68,19 @@ function loss(incident) {
  * @returns {Tree} Its entry.
  */
 function entry(incident) {
-  const { number, phases, began_ms: began, new_term: term } = incident;
+  const { phases, began_ms: began, new_term: term } = incident;
   const longest = Math.max(1, ...phases.map((phase) => phase.took_ns));
   const figure = (name, value) => h('div', {}, value && [h('dt', {}, name), h('dd', {}, value)]);
   const href = `report?began=${began}${known(term) ? `&term=${term}` : ''}`;
   const cause = incident.cause_words && `${incident.cause_is_certain ? 'Cause' : 'Cause not known'}: ${incident.cause_words}`;
   return h('li', { key: number },
-    h('div', { class: 'title' }, h('h3', {}, title(incident)), h('p', { class: 'note' }, `Incident ${number} · ${moment(began)}`)),
+    h('div', { class: 'title' }, h('h3', {}, title(incident)), h('p', { class: 'note' }, `${incident.noticed_late ? 'Noticed here at ' : ''}${moment(began)}${known(term) ? ` · term ${term}` : ''}`)),
     h('dl', {}, figure('Write outage', outage(incident)), figure('Data loss', loss(incident))),
-    h('a', { href, 'aria-label': `Report on incident ${number}` }, 'Report'),
+    h('a', { href, 'aria-label': `Report on the incident of ${moment(began)}` }, 'Report'),
     h('p', { class: 'cause' }, prose(cause || incident.headline)),
     (incident.quorum_commit || []).map((sentence) => h('p', { class: 'cause' }, prose(`Quorum commit: ${sentence}`))),
     phases.length > 0 && h('details', {},
-      h('summary', { 'aria-label': `Phases of incident ${number}` }, 'Phases'),
+      h('summary', { 'aria-label': `Phases of the incident of ${moment(began)}` }, 'Phases'),
       h('ol', { class: 'phases' }, phases.map((phase) => h('li', {},
         h('span', {}, phase.label),
         h('span', {}, duration(phase.took_ns / 1e6)),

@@ -164,6 +164,14 @@ export function facts(state) {
 }
 
 /**
+ * @param {string} heading A heading of the runbook.
+ * @returns {string} Its anchor.
+ */
+function anchor(heading) {
+  return heading.toLowerCase().replaceAll(' ', '-').replace(/[^\w-]/g, '');
+}
+
+/**
  * @param {string} tone The kind of finding.
  * @param {string} key An identity that survives a change of the numbers in the text.
  * @param {string} text The problem, and after a semicolon its details and its remedy.
@@ -178,7 +186,7 @@ function finding(tone, key, text, runbook) {
       h('span', { class: 'unseen' }, { bad: 'Critical: ', warn: 'Warning: ', hint: 'Note: ' }[tone]),
       prose(isSplit ? text.slice(0, at) : text)),
     isSplit && h('p', {}, prose(text.slice(at + 2))),
-    runbook && h('p', { class: 'note' }, `Runbook: ${runbook}`)));
+    runbook && h('p', { class: 'note' }, 'Runbook: ', h('a', { href: `runbook#${anchor(runbook)}` }, runbook))));
 }
 
 /**

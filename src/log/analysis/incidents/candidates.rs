@@ -110,6 +110,7 @@ fn by_preference(
                 format!("{loser} had data that awaited a comparison with the primary's")
             }
             Criterion::Serves => format!("{loser} had failed to serve clients as the primary"),
+            Criterion::Stays => format!("{loser} was in maintenance"),
             Criterion::Reachable => format!("clients or other members could not reach {loser}"),
             Criterion::Location if wal.is_ne() => format!("{better} is in a more preferred location"),
             Criterion::LogicalSlots => format!("{better} had usable copies of more failover slots"),

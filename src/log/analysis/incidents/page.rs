@@ -9,6 +9,7 @@ use super::gathered::{Gathered, Kept};
 use super::guarantee::{Guarantee, guarantee};
 use super::headline::{Headline, Kind, missing_logs};
 use super::incident::{Incident, Mark, kept};
+use super::late_log::back_too_late;
 use super::loss::{Loss, loss, loss_words, short_fork_words};
 use super::old_primary::became;
 use super::outage::{Outage, outage};
@@ -48,6 +49,9 @@ pub struct Page {
     pub began_ns: i64,
     /// The same time in RFC 3339 and UTC, with milliseconds.
     pub began: String,
+    /// Whether these logs learned of the takeover only afterwards, so that they show neither its time nor its outage.
+    #[serde(skip)]
+    pub is_noticed_late: bool,
     /// The failed primary, if it is known.
     pub primary: Option<String>,
     pub term: Option<u64>,
@@ -160,6 +164,7 @@ impl Page {
             votes: view.lines(|_, k| {
                 matches!(k.action.what, What::Voted { .. } | What::Refused { .. } | What::FreezeRefused)
             }),
+            is_noticed_late: back_too_late(logs, incident).is_some(),
             voters: view.voters(),
             taken_over: view.lines(|_, k| view.is_of_take_over(k)),
             phases: phases(logs, incident, &settings),

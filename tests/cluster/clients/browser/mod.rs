@@ -29,7 +29,9 @@ pub(super) fn watch<'a>(cluster: &'a Cluster, failover: Failover<'a>) {
     browser.wait_for("[role=status]", &format!("{new} is the primary"));
     browser.wait_for(".incidents h3", &title);
     assert_eq!(browser.evaluate("window.isSamePage && String(getSelection()).startsWith('Cluster ')"), true);
-    assert_accessible(&mut browser, &[("link", "Report on incident 1"), ("heading", &title)]);
+    let report = browser.evaluate("document.querySelector('.incidents a').ariaLabel");
+    let report = report.as_str().filter(|label| label.starts_with("Report on the incident of ")).unwrap();
+    assert_accessible(&mut browser, &[("link", report), ("heading", &title)]);
     assert_fits_a_phone(&mut browser);
     assert_eq!(browser.errors, [""; 0]);
 

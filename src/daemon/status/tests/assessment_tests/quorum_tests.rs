@@ -209,3 +209,15 @@ fn a_commit_that_was_seen_to_wait_is_reported_with_its_cause_in_either_mode() {
     let writing = seen(Case::quorum(1, &[N3], &[]), 1, Awaited::Checkpointer);
     assert!(writing.fault(Heading::CommitsWait).unwrap().contains("they wait for the checkpointer"));
 }
+
+#[test]
+fn maintenance_hides_neither_the_failure_of_another_standby_nor_an_outage() {
+    let alone = || Case::quorum(0, &[], &[]).lasting(Heading::CopiesMissing);
+    assert_eq!(alone().maintained(N2).alerts(Heading::CopiesMissing), Some(Level::Warning));
+    assert_eq!(alone().maintained(N2).maintained(N3).alerts(Heading::CopiesMissing), None);
+    let mut survivor = alone().maintained(N2).primary_lost().without(N3);
+    let view = &mut survivor.published.view;
+    view.started_at = BootNanos(0);
+    assert!(view.now.0 > 15_000_000_000, "the daemon is past its start");
+    assert_eq!(survivor.alerts(Heading::OutOfTouch), Some(Level::Critical));
+}
