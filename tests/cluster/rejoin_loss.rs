@@ -7,6 +7,7 @@ use pgfo_lab::testbed::{Cluster, Node, StopMode};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 use support::{finish, healthy, wait_followed, within};
 
 fn await_status(cluster: &Cluster, node: &Node, what: &str, good: impl Fn(&Value) -> bool) -> Value {
@@ -103,8 +104,11 @@ fn commits_without_an_election_are_only_rewound_after_a_copy() {
     let old = cluster.node("node1");
     let mark = old.log_mark();
     old.kill_node().unwrap();
+    // R4: for up to 7 s after the last heartbeat, the log cannot tell a commit from that of the elected primary.
+    let margin_ends = Instant::now() + Duration::from_secs(7);
     let primary = cluster.wait_primary(Some("node1"), within(20)).unwrap();
     old.start_postgres().unwrap();
+    std::thread::sleep(margin_ends.saturating_duration_since(Instant::now()));
     old.query("CREATE TABLE orders AS SELECT generate_series(1, 3)").unwrap();
     old.stop_postgres(StopMode::Fast).unwrap();
     // As `pgfo guard` would. The daemon does not seal it if it learns of the new primary before it finds PostgreSQL stopped.
