@@ -67,8 +67,8 @@ enum ScheduleCommand {
 pub fn run(args: &ScheduleArgs) -> anyhow::Result<Exit> {
     let is_for_host = args.each.clusters.all_clusters;
     // `run` reports a configuration that cannot be loaded.
-    let has_data =
-        is_for_host && args.each.clusters.load().is_ok_and(|all| all.iter().any(|it| it.postgres.is_some()));
+    let has_data = is_for_host
+        && args.each.clusters.load().is_ok_and(|all| all.iter().any(|own| own.postgres.is_some()));
     args.each.run(|config, dry_run| match &args.command {
         None => Ok(by_jobs(
             PlansChanged { jobs: status(config)?.schedule, ..PlansChanged::default() },

@@ -55,7 +55,7 @@ pub fn is_local(words: &[&str]) -> bool {
     match words {
         ["reload" | "postgres" | "events", ..] | ["member", "withdraw", ..] | ["guard", _, ..] => true,
         ["rejoin" | "restart", rest @ ..] => {
-            rest.iter().all(|word| word.starts_with('-') && *word != "--all")
+            rest.first().is_none_or(|word| word.starts_with('-')) && !rest.contains(&"--all")
         }
         _ => false,
     }

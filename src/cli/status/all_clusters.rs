@@ -62,7 +62,7 @@ impl Line {
         let exit = super::exit_of(report.health);
         let problem = report.complaints.into_iter().next().filter(|_| exit != Exit::Ok);
         let maintenance =
-            report.members.into_iter().filter(|it| it.maintenance.is_some()).map(|it| it.name).collect();
+            report.members.into_iter().filter(|m| m.maintenance.is_some()).map(|m| m.name).collect();
         Self { role: Some(role), primary: report.primary, health, problem, maintenance, exit, ..self }
     }
 

@@ -73,7 +73,7 @@ function entry(incident) {
   const figure = (name, value) => h('div', {}, value && [h('dt', {}, name), h('dd', {}, value)]);
   const href = `report?began=${began}${known(term) ? `&term=${term}` : ''}`;
   const cause = incident.cause_words && `${incident.cause_is_certain ? 'Cause' : 'Cause not known'}: ${incident.cause_words}`;
-  return h('li', { key: number },
+  return h('li', { key: incident.number },
     h('div', { class: 'title' }, h('h3', {}, title(incident)), h('p', { class: 'note' }, `${incident.noticed_late ? 'Noticed here at ' : ''}${moment(began)}${known(term) ? ` · term ${term}` : ''}`)),
     h('dl', {}, figure('Write outage', outage(incident)), figure('Data loss', loss(incident))),
     h('a', { href, 'aria-label': `Report on the incident of ${moment(began)}` }, 'Report'),
