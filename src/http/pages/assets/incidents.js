@@ -73,8 +73,9 @@ function entry(incident) {
   const figure = (name, value) => h('div', {}, value && [h('dt', {}, name), h('dd', {}, value)]);
   const href = `report?began=${began}${known(term) ? `&term=${term}` : ''}`;
   const cause = incident.cause_words && `${incident.cause_is_certain ? 'Cause' : 'Cause not known'}: ${incident.cause_words}`;
+  const when = `${incident.noticed_late ? 'Noticed here at ' : ''}${moment(began)}${known(term) ? ` · term ${term}` : ''}`;
   return h('li', { key: incident.number },
-    h('div', { class: 'title' }, h('h3', {}, title(incident)), h('p', { class: 'note' }, `${incident.noticed_late ? 'Noticed here at ' : ''}${moment(began)}${known(term) ? ` · term ${term}` : ''}`)),
+    h('div', { class: 'title' }, h('h3', {}, title(incident)), h('p', { class: 'note' }, when)),
     h('dl', {}, figure('Write outage', outage(incident)), figure('Data loss', loss(incident))),
     h('a', { href, 'aria-label': `Report on the incident of ${moment(began)}` }, 'Report'),
     h('p', { class: 'cause' }, prose(cause || incident.headline)),
