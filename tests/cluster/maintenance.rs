@@ -61,6 +61,8 @@ fn schedule(node: &Node, job: &[&str], at: &str) {
 
 /// Kills the primary's PostgreSQL while the standbys have the same WAL, so that the WAL does not decide the election.
 fn kill_primary(cluster: &Cluster, primary: &Node, standbys: [&Node; 2]) {
+    // A restarted standby reports the start of its segment as received until new WAL arrives.
+    primary.query("CREATE TABLE before_the_failover ()").unwrap();
     standbys.into_iter().for_each(|standby| support::wait_received(cluster, primary, standby));
     primary.kill_postmaster().unwrap();
 }
