@@ -191,8 +191,10 @@ impl Hosts {
         }
     }
 
+    /// Each attempt of a wait logs a session, and those lines would displace all others.
     fn journal(&self, host: &str) -> String {
-        let output = self.try_run(host, "journalctl --no-pager -b -n 60");
+        let output =
+            self.try_run(host, "journalctl --no-pager -b | grep -v pam_unix | tail -n 60; pgfo status");
         format!("\n{host}'s journal:\n{}", String::from_utf8_lossy(&output.stdout))
     }
 

@@ -67,6 +67,8 @@ pub(crate) struct ProtectionTask {
     /// For each member, the time of the PostgreSQL configuration with which it last had the proof.
     confirmed: BTreeMap<String, i64>,
     receiver_refused: Option<(Instant, String)>,
+    /// The value of `primary_conninfo` that was last found both in the files and in effect.
+    receiver: Option<String>,
     /// When the local PostgreSQL last loaded its configuration. A reload may remove an obstacle.
     loaded: i64,
 }
@@ -97,6 +99,7 @@ impl ProtectionTask {
             lacking: BTreeSet::new(),
             confirmed: BTreeMap::new(),
             receiver_refused: None,
+            receiver: None,
             loaded: 0,
         }
     }
@@ -231,15 +234,15 @@ impl ProtectionTask {
             let mut lines = files.flat_map(|file| conf_file::assignments(&file).unwrap_or_default());
             anyhow::Ok(lines.rfind(|it| it.name == "primary_conninfo").map(|it| it.value))
         });
-        let Some(before) = reading.await? else { return Ok(None) };
-        let Ok(receiver) = ConnInfo::parse(&before, &Environment::of_process()) else { return Ok(None) };
+        let Some(stored) = reading.await? else { return Ok(None) };
+        let Ok(receiver) = ConnInfo::parse(&stored, &Environment::of_process()) else { return Ok(None) };
         let leads_there = |member: &&Member| {
             let text = login(config, member, None).unwrap_or_default();
             ConnInfo::parse(&text, &Environment::of_process())
                 .is_ok_and(|it| matches!(receiver.hosts(), [host] if it.has_server(&host.name, host.port)))
         };
         // Another name, a proxy or a list of hosts stands for the primary.
-        let primary = context.view.borrow().primary().filter(|it| *it != config.me() && !before.is_empty());
+        let primary = context.view.borrow().primary().filter(|it| *it != config.me() && !stored.is_empty());
         let primary = config.membership.data_members().find(|it| Some(it.0) == primary).map(|it| it.1);
         let Some(upstream) = config.membership.data_members().map(|(_, it)| it).find(leads_there).or(primary)
         else {
@@ -247,7 +250,20 @@ impl ProtectionTask {
         };
         let binds = config.membership.protected.bound.contains(&upstream.name)
             && login(config, upstream, Some(Protection::Binding)).is_some();
-        let Some(after) = ConnInfo::receiver_with_binding(&before, binds) else { return Ok(None) };
+        let after = ConnInfo::receiver_with_binding(&stored, binds).unwrap_or_else(|| stored.clone());
+        if after == stored && self.receiver.as_ref() == Some(&stored) {
+            return Ok(None);
+        }
+        // Other checks report an instance that does not answer.
+        let Ok(link) = context.connect(config.me()).await else { return Ok(None) };
+        // A change that timed out may have reached the file, but not the running instance.
+        let shown = link.rows("SELECT current_setting('primary_conninfo')", deadline()).await?;
+        let before: String = shown.into_iter().flatten().flatten().collect();
+        self.receiver = (before == stored).then_some(stored);
+        // Any other difference is the operator's, who decides when it takes effect.
+        if ConnInfo::receiver_with_binding(&before, binds).as_ref() != Some(&after) {
+            return Ok(None);
+        }
         let finding = |why: &str, remedy| {
             let what = format!(
                 "the WAL receiver does not demand TLS and channel binding of {}: {why}",
@@ -268,8 +284,6 @@ impl ProtectionTask {
         if let Some((_, why)) = &self.receiver_refused {
             return Ok(finding(why, "give its role a SCRAM password, and admit it with scram-sha-256"));
         }
-        // Other checks report an instance that does not answer.
-        let Ok(link) = context.connect(config.me()).await else { return Ok(None) };
         if link.rows(MAY_RESTART, deadline()).await?.is_empty() {
             let remedy = "pgfo makes the change once replay has caught up, or after `pgfo restart` there";
             return Ok(finding("the change would interrupt it", remedy).map(|it| it.hint_if(true)));
