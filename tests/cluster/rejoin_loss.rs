@@ -7,7 +7,6 @@ use pgfo_lab::testbed::{Cluster, Node, StopMode};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 use support::{finish, healthy, wait_followed, within};
 
 fn await_status(cluster: &Cluster, node: &Node, what: &str, good: impl Fn(&Value) -> bool) -> Value {
@@ -96,19 +95,31 @@ fn a_loss_beyond_the_limit_waits_for_the_operator_and_is_shown_until_acknowledge
     finish(&cluster);
 }
 
-/// The operator starts the old primary without `standby.signal`, so that it writes on its old timeline.
 #[test]
 fn commits_without_an_election_are_only_rewound_after_a_copy() {
+    commit_after_a_manual_start(|_| {});
+}
+
+/// The standby has received the shutdown checkpoint, so the diverged WAL has none.
+#[test]
+fn commits_after_a_clean_stop_without_a_daemon_are_protected_too() {
+    commit_after_a_manual_start(|old| {
+        old.kill_daemon().unwrap();
+        old.stop_postgres(StopMode::Fast).unwrap();
+    });
+}
+
+/// The operator starts the old primary without `standby.signal`, so that it writes on its old timeline.
+fn commit_after_a_manual_start(before_the_loss: fn(&Node)) {
     let builder = support::quick_cluster().data(2).witness(1);
     let cluster = healthy(builder.toml("[rejoin]\nmode = \"rewind\"\n"));
     let old = cluster.node("node1");
     let mark = old.log_mark();
+    before_the_loss(old);
     old.kill_node().unwrap();
-    // R4: for up to 7 s after the last heartbeat, the log cannot tell a commit from that of the elected primary.
-    let margin_ends = Instant::now() + Duration::from_secs(7);
     let primary = cluster.wait_primary(Some("node1"), within(20)).unwrap();
+    pgfo_system::os::if_there(fs::remove_file(old.data_directory().unwrap().join("standby.signal"))).unwrap();
     old.start_postgres().unwrap();
-    std::thread::sleep(margin_ends.saturating_duration_since(Instant::now()));
     old.query("CREATE TABLE orders AS SELECT generate_series(1, 3)").unwrap();
     old.stop_postgres(StopMode::Fast).unwrap();
     // As `pgfo guard` would. The daemon does not seal it if it learns of the new primary before it finds PostgreSQL stopped.

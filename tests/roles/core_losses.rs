@@ -120,13 +120,21 @@ fn a_winners_report_of_its_timeline_explains_no_commit_after_a_manual_start() {
     b.hear_again(A, |it| it.extensions.opened_timelines = vec![opened]);
     b.see(Observation::HistoryChecked(HistoryCheck::Reached(mark)));
     assert_eq!(protection(&mut b, found), None);
-    b.see(Observation::HistoryChecked(HistoryCheck::CommittedAfterStart));
+    b.see(Observation::HistoryChecked(HistoryCheck::FirstCommitAfterStart(WallNanos(0))));
     assert_eq!(protection(&mut b, found), Some(Protection::UnelectedTimeline(mark.timeline)));
+}
 
-    let mut a = leads();
-    a.see(Observation::HistoryChecked(HistoryCheck::CommittedAfterStart));
-    let own = small(&a);
-    assert_eq!(protection(&mut a, own), None, "the primary's own lease covers its restarts");
+#[test]
+fn a_lease_explains_a_restart_before_its_last_heartbeat_and_none_within_the_margin_after_it() {
+    let unelected = Some(Protection::UnelectedCommits);
+    for (after, expected) in [(-4 * SECOND, None), (SECOND / 10, unelected), (2 * SECOND, unelected)] {
+        let mut a = leads();
+        let at = WallNanos(small(&a).commit_times.unwrap().1.0 + after);
+        let found = Divergence { commit_times: Some((at, at)), ..small(&a) };
+        assert_eq!(protection(&mut a, found), None, "{after}, without a start");
+        a.see(Observation::HistoryChecked(HistoryCheck::FirstCommitAfterStart(at)));
+        assert_eq!(protection(&mut a, found), expected, "{after}");
+    }
 }
 
 #[test]

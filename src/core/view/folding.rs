@@ -235,11 +235,19 @@ impl MemberView {
             HistoryCheck::WalRemoved { replayed } => Transition::WalRemoved { after: *replayed },
             HistoryCheck::Forked(fork) => Transition::ForkRead(*fork),
             HistoryCheck::Reached(mark) => return self.see_mark(*mark),
-            HistoryCheck::CommittedAfterStart if self.is_on_reported_timeline() => Transition::Strayed,
+            HistoryCheck::CommittedAfterStart | HistoryCheck::FirstCommitAfterStart(_)
+                if self.is_on_reported_timeline() =>
+            {
+                Transition::Strayed
+            }
+            HistoryCheck::FirstCommitAfterStart(at) if !self.was_certainly_elected(*at) => {
+                Transition::Strayed
+            }
             HistoryCheck::Replaced
             | HistoryCheck::Matches { .. }
             | HistoryCheck::NoDifference { .. }
-            | HistoryCheck::CommittedAfterStart => {
+            | HistoryCheck::CommittedAfterStart
+            | HistoryCheck::FirstCommitAfterStart(_) => {
                 return;
             }
         };

@@ -201,6 +201,12 @@ impl MemberView {
         self.settings.lease_duration.max(self.unflushed_max())
     }
 
+    /// R4: the margins explain the commits of a postmaster that was already running, but no start, which may have been manual.
+    pub(super) fn was_certainly_elected(&self, at: WallNanos) -> bool {
+        let margins = Nanos(self.elected_margin().0 + self.unflushed_max().0);
+        self.data.elected_until.is_some_and(|until| later(at, margins) <= until)
+    }
+
     /// Returns the longest time between the last heartbeat in the log and a crash.
     fn unflushed_max(&self) -> Nanos {
         Nanos(UNFLUSHED_MAX.0 + self.settings.heartbeat_interval.0)

@@ -7,6 +7,7 @@ use pgfo_core::MemberView;
 use pgfo_events::loss::{Count, Divergence, Interval, Limit, LostCommits};
 use pgfo_events::rejoin::RunId;
 use pgfo_events::{Decision, Event, HistoryCheck, Observation};
+use pgfo_replay::WallNanos;
 use pgfo_story::lost_commits;
 use pgfo_system::control::ControlError;
 use pgfo_system::runbook::Heading;
@@ -22,13 +23,13 @@ pub(crate) async fn judge(
     found: Divergence,
     limit: Option<Limit>,
     gap: Option<Interval>,
-    committed_after_start: bool,
+    first_commit_after_start: Option<WallNanos>,
     mut records: RecordStream,
     daemon: &Observer,
 ) -> Result<Value, ControlError> {
     let run = RunId(rand::random());
-    if committed_after_start {
-        daemon.report(Observation::HistoryChecked(HistoryCheck::CommittedAfterStart)).await;
+    if let Some(at) = first_commit_after_start {
+        daemon.report(Observation::HistoryChecked(HistoryCheck::FirstCommitAfterStart(at))).await;
     }
     if let Some(gap) = gap {
         daemon.report(Observation::CommitGapMeasured(gap)).await;

@@ -173,7 +173,7 @@ pub(crate) async fn answer(
                     end(reply, Ok(serde_json::Value::Null));
                 });
             }
-            Request::Divergence { found, limit, gap, committed_after_start } => {
+            Request::Divergence { found, limit, gap, first_commit_after_start } => {
                 let (around, daemon) = (around.clone(), daemon.clone());
                 // The verdict waits for a flush of the event log.
                 actix::spawn(async move {
@@ -183,7 +183,7 @@ pub(crate) async fn answer(
                             found,
                             limit,
                             gap,
-                            committed_after_start,
+                            first_commit_after_start,
                             around.api.records(),
                             &daemon,
                         )

@@ -122,7 +122,7 @@ fn record(
         found: *found,
         limit,
         gap: limit.and(reading.gap()),
-        committed_after_start: reading.committed_after_start,
+        first_commit_after_start: reading.first_commit_after_start,
     };
     let answer = Client::connect_with(socket, ANSWER_MAX).and_then(|mut client| client.call(&request));
     serde_json::from_value(answer.map_err(|why| unrecorded(why.to_string()))?)

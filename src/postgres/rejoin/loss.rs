@@ -16,6 +16,8 @@ use std::path::Path;
 /// Relations with a lower file number belong to PostgreSQL itself.
 const OWN_BELOW: u32 = 16_384;
 const PAGE_BYTES: u64 = 8_192;
+/// An upper bound on the size of a checkpoint record.
+pub(super) const CHECKPOINT_BYTES_MAX: u64 = 256;
 /// The part of a logical message's line that is examined. The line has three characters for each byte of the payload.
 const MESSAGE_BYTES_MAX: usize = 4_096;
 /// The OID of `pg_default`.
@@ -50,12 +52,14 @@ pub(super) struct Reading {
     commit_times: Option<(WallNanos, WallNanos)>,
     /// The longest interval between two commits.
     gap: Option<Interval>,
+    /// The records before this position count only for `has_just_started`.
+    begin: Lsn,
     /// The position up to which the WAL was read. A WAL switch record skips the rest of its segment.
     read_to: Lsn,
     switched: bool,
     /// A start as a primary follows a shutdown checkpoint, or writes one at the end of crash recovery.
-    has_shutdown_checkpoint: bool,
-    pub(super) committed_after_start: bool,
+    has_just_started: bool,
+    pub(super) first_commit_after_start: Option<WallNanos>,
     transactions: u64,
     first_commit: Option<String>,
     last_commit: Option<String>,
@@ -77,9 +81,11 @@ impl Reading {
             let (stretch, missing) = whole.in_files(segment_bytes, |name| wal.join(name).exists());
             reading.missing = reading.missing.or(missing);
             let Some(stretch) = stretch else { continue };
-            let arguments = stretch.dump_arguments(wal, segment_bytes);
+            // A standby receives the checkpoint of a clean shutdown, so that record can precede the fork point.
+            let earlier = Lsn(stretch.from.0 - (stretch.from.0 % segment_bytes).min(CHECKPOINT_BYTES_MAX));
+            let arguments = Stretch { from: earlier, ..stretch }.dump_arguments(wal, segment_bytes);
             let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-            (reading.read_to, reading.switched) = (stretch.from, false);
+            (reading.begin, reading.read_to, reading.switched) = (stretch.from, stretch.from, false);
             let report = tools.run(
                 super::tools::STALL,
                 "pg_waldump",
@@ -152,14 +158,22 @@ impl Reading {
         let Some(transaction) = field("tx:").and_then(|number| number.parse().ok()) else { return };
         let length =
             field("len (rec/tot):").and_then(|both| both.split('/').nth(1)?.trim().parse::<u64>().ok());
-        let length = length.unwrap_or(0);
+        let (length, begin) = (length.unwrap_or(0), field("lsn:").and_then(|lsn| lsn.parse::<Lsn>().ok()));
+        match (manager, description.split(' ').next()) {
+            ("XLOG", Some("CHECKPOINT_SHUTDOWN")) => self.has_just_started = true,
+            // The log has to explain a promotion by its timeline.
+            ("XLOG", Some("END_OF_RECOVERY")) => self.has_just_started = false,
+            _ => {}
+        }
+        if begin.is_some_and(|begin| begin < self.begin) {
+            return;
+        }
         self.bytes += length;
-        if let Some(begin) = field("lsn:").and_then(|lsn| lsn.parse::<Lsn>().ok()) {
+        if let Some(begin) = begin {
             // Each page that the record continues on has a header of up to 40 bytes.
             self.read_to = Lsn(begin.0 + length + length / PAGE_BYTES * 40);
         }
         self.switched = manager == "XLOG" && description.starts_with("SWITCH");
-        self.has_shutdown_checkpoint |= manager == "XLOG" && description.starts_with("CHECKPOINT_SHUTDOWN");
         self.blocks += description.matches("blkref #").count() as u64;
         match manager {
             "Heap" | "Heap2" => {
@@ -237,7 +251,9 @@ impl Reading {
         self.gap = parts.chain(new).max_by_key(|gap| gap.length());
         self.commit_times = Some((first.min(at), last.max(at)));
         self.committed_bytes = self.bytes;
-        self.committed_after_start = self.has_shutdown_checkpoint;
+        if std::mem::take(&mut self.has_just_started) {
+            self.first_commit_after_start = Some(at);
+        }
     }
 
     /// Returns the loss, with the table names that are known. PostgreSQL's own tables are omitted.
@@ -340,17 +356,22 @@ mod tests {
 
     #[test]
     fn only_a_commit_after_a_shutdown_checkpoint_shows_a_start() {
-        let commit = "COMMIT 2026-12-21 13:11:11.1 UTC";
         let mut reading = Reading::default();
         for (manager, what, expected) in [
-            ("Transaction", commit, false),
-            ("XLOG", "CHECKPOINT_SHUTDOWN redo 0/10; tli 2", false),
-            ("Transaction", commit, true),
+            ("Transaction", "COMMIT 1970-01-01 00:00:01 UTC", None),
+            ("XLOG", "CHECKPOINT_SHUTDOWN redo 0/10; tli 2", None),
+            ("Transaction", "COMMIT 1970-01-01 00:00:02 UTC", Some(2)),
+            ("Transaction", "COMMIT 1970-01-01 00:00:03 UTC", Some(2)),
+            ("XLOG", "CHECKPOINT_SHUTDOWN redo 0/10; tli 2", Some(2)),
+            ("Transaction", "COMMIT 1970-01-01 00:00:04 UTC", Some(4)),
+            ("XLOG", "CHECKPOINT_SHUTDOWN redo 0/10; tli 2", Some(4)),
+            ("XLOG", "END_OF_RECOVERY tli 3; prev tli 2", Some(4)),
+            ("Transaction", "COMMIT 1970-01-01 00:00:05 UTC", Some(4)),
         ] {
             reading.record(&format!(
                 "rmgr: {manager} len (rec/tot): 59/ 59, tx: 7, lsn: 0/10, prev 0/8, desc: {what}"
             ));
-            assert_eq!(reading.committed_after_start, expected, "{what}");
+            assert_eq!(reading.first_commit_after_start.map(|at| at.0 / 1_000_000_000), expected, "{what}");
         }
     }
 

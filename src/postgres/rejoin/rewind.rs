@@ -4,6 +4,7 @@ use super::Job;
 use super::coverage::RewindProof;
 use super::error::{RejoinError, at};
 use super::histories::{Stretch, file_name, parse_name};
+use super::loss::CHECKPOINT_BYTES_MAX;
 use super::mounts::LOST_AND_FOUND;
 use super::own::Own;
 use super::plan::begins_at;
@@ -24,9 +25,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// Begins the line with which `pg_rewind` ends its planning. It then only reads the source.
 const NEEDS: &str = "need to copy ";
-
-/// An upper bound on the size of a checkpoint record.
-const CHECKPOINT_BYTES_MAX: u64 = 256;
 
 /// The result of a dry run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
