@@ -6,8 +6,9 @@ use pgfo_lab::testbed::watcher::Watcher;
 use std::time::{Duration, SystemTime};
 
 const GUIDE: &str = include_str!("../../docs/drivers.md");
-const SOURCES: [&str; 4] = [
+const SOURCES: [&str; 5] = [
     include_str!("../drivers/client.py"),
+    include_str!("../drivers/pool.py"),
     include_str!("../drivers/Client.java"),
     include_str!("../drivers/client.go"),
     include_str!("../drivers/client.js"),
@@ -43,11 +44,12 @@ fn every_driver_finds_the_next_primary() {
     let dir = tools::cache().join("drivers").display().to_string();
     let jars =
         ["postgresql", "HikariCP", "slf4j-api"].map(|jar| format!("/usr/share/java/{jar}.jar")).join(":");
-    let python = format!("/usr/bin/python3 {dir}/client.py");
+    let [python, pool] = ["client", "pool"].map(|name| format!("/usr/bin/python3 {dir}/{name}.py"));
     let (java, go) = (format!("java -cp {dir}:{jars} Client"), format!("{dir}/client"));
     let clients = [
         ("psycopg-hosts", &python, libpq.as_str()),
         ("psycopg-address", &python, address),
+        ("psycopg-pool-hosts", &pool, &libpq),
         ("jdbc-hosts", &java, &jdbc),
         ("jdbc-address", &java, &format!("jdbc:{address}")),
         ("pgx-hosts", &go, &pgx),
