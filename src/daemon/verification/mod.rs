@@ -38,6 +38,8 @@ const STEP_BYTES_MIN: u64 = 16 << 20;
 /// The pause after a step lasts at least this many times as long as the step, so a busy disk slows the comparison down.
 const REGULAR_PAUSE: u32 = 19;
 const REPAIR_PAUSE: u32 = 3;
+/// A new primary needs its processors and its disk to fill its buffers, so no pass over pages runs for this long.
+const NEW_PRIMARY_PAUSE: Duration = Duration::from_secs(10);
 const REPORTED_MAX: usize = 20;
 
 /// What the task can do. A change interrupts its work.
@@ -112,6 +114,9 @@ pub(crate) struct Verifier {
     rechecked: Option<Recheck>,
     /// When the next automatic step is due.
     due: Instant,
+    /// The term of the last primary, and when the passes over pages may continue under it.
+    term: Term,
+    pages_due: Instant,
     failure: Option<Failure>,
     requests: Requests,
     requested: Option<Requested>,
@@ -149,6 +154,10 @@ impl Task for Verifier {
     async fn round(&mut self, context: &Context) -> anyhow::Result<Vec<Finding>> {
         let situation = Situation::of(&context.view.borrow());
         let before = std::mem::replace(&mut self.situation, situation);
+        let term = context.view.borrow().announced_term();
+        if ![Term(0), term].contains(&std::mem::replace(&mut self.term, term)) {
+            self.pages_due = Instant::now() + NEW_PRIMARY_PAUSE;
+        }
         if situation != before {
             self.knows_run = false;
             self.rechecked = None;
@@ -189,6 +198,8 @@ impl Verifier {
             files: None,
             rechecked: None,
             due: Instant::now(),
+            term: context.view.borrow().announced_term(),
+            pages_due: Instant::now(),
             failure: None,
             requested: None,
         }
@@ -266,6 +277,8 @@ impl Verifier {
         let period = Duration::from_nanos(settings.period.0);
         let (pass, rate, pause) = if !self.saved.is_checked {
             (self.files.get_or_insert_with(|| Pass::new(Scope::Files, now)), u64::MAX, 0)
+        } else if Instant::now() < self.pages_due {
+            return Ok(self.pages_due - Instant::now());
         } else if let Some(pass) = self.saved.urgent_pass(now) {
             (pass, settings.rate_max.0, REPAIR_PAUSE)
         } else if let Some(pass) = self.saved.regular_pass(period, now).filter(|_| settings.background) {
