@@ -9,6 +9,11 @@ use std::collections::BTreeMap;
 /// The name in the run directory of the check socket, or of a link to it.
 pub const CHECK_SOCKET: &str = "check.sock";
 
+/// Returns the file beside a check socket that has the end of the member's maintenance, in seconds since 1970.
+pub fn maintenance_file(socket: &std::path::Path) -> std::path::PathBuf {
+    socket.with_extension("maintenance")
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckReport {
     pub cluster: String,

@@ -5,9 +5,11 @@
 use crate::handle::Daemon;
 use anyhow::{Context as _, ensure};
 use pgfo_actors::spawn_vital;
-use pgfo_api::check::{CHECK_SOCKET, CheckReport};
+use pgfo_api::check::{CHECK_SOCKET, CheckReport, maintenance_file};
 use pgfo_config::Config;
-use pgfo_system::os::{RESTORE_INTERVAL, if_there, is_missing};
+use pgfo_core::MemberView;
+use pgfo_system::blocking::blocking;
+use pgfo_system::os::{RESTORE_INTERVAL, if_there, is_missing, write_whole};
 use serde_json::json;
 use slog::{Logger, warn};
 use std::fs::{self, Permissions};
@@ -16,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The variable in which the systemd units name the directory that they have created for the socket.
@@ -31,10 +34,23 @@ const WRITE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Serves the socket for as long as the daemon runs, and restores a deleted one. Its file then remains, so that `pgfo check` can tell a stopped daemon from a
 /// wrong path. The daemon also runs without the socket.
-pub(crate) async fn start(config: &Config, api: Daemon, logger: &Logger) {
+pub(crate) async fn start(
+    configured: watch::Receiver<Config>,
+    view: watch::Receiver<MemberView>,
+    api: Daemon,
+    logger: &Logger,
+) {
+    let config = &configured.borrow().clone();
     let link = config.node.run_directory.join(CHECK_SOCKET);
     let shared = shared_path(config, std::env::var_os(DIRECTORY_VARIABLE).map(PathBuf::from));
     let (mut listener, logger) = (listen_anywhere(&shared, &link, logger).await, logger.clone());
+    // Without the shared directory, the socket is in the link's place.
+    let socket = if link.is_symlink() { &shared } else { &link };
+    spawn_vital(
+        "maintenance file",
+        &logger,
+        publish_maintenance(configured, view, maintenance_file(socket), logger.clone()),
+    );
     spawn_vital("check socket", &logger.clone(), async move {
         while let Some(current) = listener {
             // The link also counts as missing if the socket is.
@@ -53,6 +69,33 @@ pub(crate) async fn start(config: &Config, api: Daemon, logger: &Logger) {
         }
         std::future::pending().await
     });
+}
+
+/// Keeps the end of this member's maintenance in a file, which `pgfo check` reads while the daemon is stopped. No maintenance excuses
+/// the daemon of the primary.
+async fn publish_maintenance(
+    mut config: watch::Receiver<Config>,
+    mut view: watch::Receiver<MemberView>,
+    file: PathBuf,
+    logger: Logger,
+) {
+    let end = |config: &Config| Some(config.overrides.plans.maintenance_of(&config.node.name)?.until);
+    let leads = |view: &MemberView| view.primary() == Some(view.me());
+    loop {
+        let (until, was_primary, path) = (end(&config.borrow()), leads(&view.borrow()), file.clone());
+        let written = blocking(move || match until {
+            Some(until) if !was_primary => write_whole(&path, until.to_string().as_bytes(), 0o644),
+            _ => if_there(fs::remove_file(path)).map(drop),
+        });
+        if let Err(why) = written.await {
+            warn!(logger, "could not tell `pgfo check` of this member's maintenance"; "file" => %file.display(), "why" => %why);
+        }
+        tokio::select! {
+            Ok(_) = config.wait_for(|config| end(config) != until) => {}
+            Ok(_) = view.wait_for(|view| leads(view) != was_primary), if until.is_some() => {}
+            else => std::future::pending().await,
+        }
+    }
 }
 
 async fn listen_anywhere(shared: &Path, link: &Path, logger: &Logger) -> Option<UnixListener> {

@@ -96,6 +96,7 @@ fn a_member_in_maintenance_is_not_relied_on_and_gets_the_primary_back() {
         support::wait_member(cluster, (node, "node1"), "unreachable", within(20), |it| it["able"].is_null());
         await_output(cluster, node, "check", "node1 is in maintenance");
     }
+    assert!(expect(one, "check --timeout 1", 0).contains("this member is in maintenance until"));
     one.start_postgres().unwrap();
     one.start_daemon().unwrap();
     await_async();
@@ -111,6 +112,7 @@ fn a_member_in_maintenance_is_not_relied_on_and_gets_the_primary_back() {
     assert!(text.contains("the maintenance of node1 is over"), "{text}");
     await_job(cluster, standby, 1, "done");
     assert!(!one.is_in_recovery().unwrap());
+    assert!(!one.dir().join("run-check/check.maintenance").exists());
     support::finish(cluster);
 }
 

@@ -1,7 +1,8 @@
 //! Finds a daemon's check socket, and reads its answer within the timeout.
 
 use pgfo_api::assessment::Level;
-use pgfo_api::check::CheckReport;
+use pgfo_api::check::{CheckReport, maintenance_file};
+use pgfo_api::plans::time;
 use pgfo_system::wait::Wait;
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Read as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -85,8 +86,20 @@ pub(super) fn ask(path: &Path, timeout: Duration) -> Result<CheckReport, Failure
         }
     });
     reading.map_err(|why| Failure::unknown(format!("could not start a thread: {why}")))?;
-    let path = path.display();
+    let (socket, path) = (path, path.display());
     match answer.recv_timeout(timeout) {
+        Ok(Err(why))
+            if is_stopped(&why)
+                && let Some(until) = end_of_maintenance(socket) =>
+        {
+            Err(Failure {
+                level: Level::Ok,
+                why: format!(
+                    "this member is in maintenance until {}, and its daemon is stopped",
+                    time(until)
+                ),
+            })
+        }
         Ok(Ok(line)) => serde_json::from_slice(&line).map_err(|why| {
             Failure::unknown(format!(
                 "the answer on {path} is invalid ({why}): use the release of pgfo that the daemon runs"
@@ -109,6 +122,12 @@ pub(super) fn ask(path: &Path, timeout: Duration) -> Result<CheckReport, Failure
             humantime::format_duration(timeout)
         ))),
     }
+}
+
+/// A file that cannot be read excuses no stopped daemon.
+fn end_of_maintenance(socket: &Path) -> Option<i64> {
+    let text = pgfo_system::limited::read_to_string(maintenance_file(&socket.canonicalize().ok()?)).ok()?;
+    text.parse().ok().filter(|until| *until > pgfo_peer::unix_now())
 }
 
 fn is_stopped(error: &io::Error) -> bool {

@@ -75,8 +75,9 @@ impl Planner {
             self.ended = Some((id, job.await?));
         }
         if self.running.is_none() && self.ended.is_none() {
-            let why =
-                format!("the daemon of {me} was interrupted while it ran the job, so the result is unknown");
+            let why = format!(
+                "no quorum confirmed the start of the job, or the daemon of {me} was interrupted, so the result is unknown"
+            );
             let (own, config) = (JobState::Running { on: me.to_owned() }, context.config.borrow());
             let orphan = config.overrides.plans.jobs().find(|(_, job)| job.state == own);
             self.ended = orphan.map(|(id, _)| (id, JobState::Skipped { why, at: unix_now() }));

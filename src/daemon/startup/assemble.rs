@@ -74,7 +74,7 @@ pub(crate) async fn serve(
     background::keep_wal(&parts, &config, inputs.wal_store_orders);
     let control_path = config.node.run_directory.join(CONTROL_SOCKET);
     let api = new_api(&parts)?;
-    crate::check_socket::start(&config, api.clone(), &logger).await;
+    crate::check_socket::start(parts.configured.subscribe(), parts.view.clone(), api.clone(), &logger).await;
     let _control = serve_control_socket(&parts, &config, api.clone(), &control_path)?;
     background::keep_http_server(&parts);
     background::watch_vip(&parts);
