@@ -155,6 +155,10 @@ impl Seen<'_> {
         let (oldest, drain) = (self.primary.oldest_s.unwrap_or(0.0), self.drain);
         match self.primary.open {
             0 => Check::fine("transactions", "no transaction is open".to_owned()),
+            1 => Check::note(
+                "transactions",
+                format!("a transaction has been open for {oldest:.1} s; it gets {drain} to finish"),
+            ),
             n => Check::note(
                 "transactions",
                 format!(

@@ -33,7 +33,8 @@ SELECT pg_current_wal_flush_lsn() AS written, \
     is_copied_by_extension!(),
     " ORDER BY 1) AS logical \
 FROM (SELECT count(*) AS open, extract(epoch FROM max(clock_timestamp() - xact_start))::float8 AS oldest \
-  FROM pg_stat_activity WHERE backend_type = 'client backend' AND xact_start IS NOT NULL AND pid <> pg_backend_pid()) a"
+  FROM pg_stat_activity WHERE backend_type = 'client backend' AND xact_start IS NOT NULL AND pid <> pg_backend_pid() \
+  AND application_name <> 'pgfo') a"
 );
 
 /// The state of a primary before a switchover.
