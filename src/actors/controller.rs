@@ -99,6 +99,11 @@ pub struct ControllerShared {
     pub shadow: Option<watch::Receiver<bool>>,
 }
 
+/// Asks the prober for the state that an operation has left, so that the next heartbeat already reports it.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct ProbeLocal;
+
 /// The actor that operates the local PostgreSQL instance.
 pub struct PostgresController {
     tools: Tools,
@@ -133,6 +138,7 @@ impl PostgresController {
         winner: Option<Announcement>,
         shared: ControllerShared,
         observer: Observer,
+        prober: Recipient<ProbeLocal>,
         peers: PeerHandle<Envelope>,
         logger: Logger,
     ) -> Addr<Self> {
@@ -178,6 +184,7 @@ impl PostgresController {
                     attempt: Rc::default(),
                     fetched: Rc::default(),
                     observer,
+                    prober,
                     peers,
                     poolers,
                     shutdown,

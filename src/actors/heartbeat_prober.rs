@@ -1,12 +1,13 @@
 //! The HeartbeatProber probes the local PostgreSQL instance and the primary at every heartbeat, and performs heart massages
 //! over new connections. It reports the results without judging them.
 //!
-//! - **It receives** `Beat` from the Clock, `Massage` on the EscalationTracker's order, and `WatchPrimary` after an election.
+//! - **It receives** `Beat` from the Clock, `Massage` on the EscalationTracker's order, `ProbeLocal` from the controller, and `WatchPrimary` after an election.
 //! - **It emits** the observations `ProbeCompleted` and `ReceiverSeen`, and those of the `watches` that it drives.
 //! - **Its rule** is the choice of the primary to probe, which is `pgfo_core::Watch`. The EscalationTracker judges the results.
 
 mod heartbeat;
 
+use super::controller::ProbeLocal;
 use super::controller::identity::IdentityWatch;
 use super::role_shell::Ping;
 use crate::support::complaint::Complaint;
@@ -185,6 +186,7 @@ impl HeartbeatProber {
             actor: ctx.address(),
             identities: self.identities.clone(),
             local: is_local.then(|| self.local.clone()),
+            downstream: if is_local { None } else { self.local.receivers.clone() },
             commits: (self.watch.primary() == Some(target)).then(|| self.commits.clone()),
         };
         heartbeat.start();
@@ -220,6 +222,14 @@ impl Handler<Beat> for HeartbeatProber {
             self.heartbeat(primary, stalled, ctx);
         }
         self.due = now + self.targets.interval;
+    }
+}
+
+impl Handler<ProbeLocal> for HeartbeatProber {
+    type Result = ();
+
+    fn handle(&mut self, _: ProbeLocal, ctx: &mut Context<Self>) {
+        self.heartbeat(self.targets.me, Nanos(0), ctx);
     }
 }
 

@@ -27,7 +27,7 @@ pub use controller::shadow::not_promoted;
 pub use controller::slots::StreamThroughSlot;
 pub use controller::unguarded::GuardSeen;
 pub use controller::wal_source::{PART_BYTES_MAX, StoredWal, WalFetcher};
-pub use controller::{ControllerShared, GuardReached, Perform, PostgresController, Reconfigure};
+pub use controller::{ControllerShared, GuardReached, Perform, PostgresController, ProbeLocal, Reconfigure};
 pub use escalation_tracker::EscalationTracker;
 pub use event_loop::clock::{Clock, ClockHandle, beat};
 pub use event_loop::dispatcher::{DaemonOrder, EffectDispatcher};

@@ -107,4 +107,6 @@ changes! {
     OutageDuringRestartCounts = 20,
     /// H4: a timer that fires early ends no pre-vote.
     PreVoteOutlastsEarlyTimer = 20,
+    /// E12, E3, R6: a replaced primary starts, follows and rejoins without the waits that protect other cases.
+    ReplacedPrimaryReturnsAtOnce = 20,
 }

@@ -41,12 +41,18 @@ fn each_member_gets_its_settings_and_nothing_is_lost() {
 
     // A restart of only the primary does not change the primary.
     set(new, 6);
+    for standby in cluster.data_nodes().filter(|node| node.name() != new.name()) {
+        standby.query("ALTER SYSTEM SET wal_retrieve_retry_interval = '1h'").unwrap();
+        standby.query("SELECT pg_reload_conf()").unwrap();
+    }
     let (code, text) = run(node1, &[new.name()]);
     assert!(
         code == 0 && text.contains(&format!("{} is the primary of term 2", new.name())),
         "{code}: {text}"
     );
     assert_eq!(new.query_one("SHOW max_logical_replication_workers").unwrap(), "6");
+    // Only the daemons can end the standbys' wait for their next attempt.
+    cluster.wait_streaming(new, 2, within(20)).unwrap();
     support::finish(cluster);
 }
 

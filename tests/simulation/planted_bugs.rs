@@ -338,12 +338,7 @@ fn cases() -> Vec<Case> {
         case(Plant::RefusesAdvisedAdoption, 0, &["V8"], kept("925_advice_ends_a_missed_pause")),
         case(Plant::AdviceIsUnchecked, 0, &["V8"], kept("925_advice_ends_a_missed_pause")),
         case(Plant::StoreDropsDoubtedWal, 0, &["Q9"], kept("965_twin_timelines_and_all_logs_lost")),
-        case(
-            Plant::UnidentifiedPrimaryForgotten,
-            282_884,
-            &["S2"],
-            kept("1020_isolated_unidentified_primary"),
-        ),
+        case(Plant::UnidentifiedPrimaryForgotten, 0, &["S2"], kept("1020_isolated_unidentified_primary")),
         case(Plant::ConfirmationOutlastsTerm, 1, &["S2"], kept("1038_delayed_confirmation")),
         case(
             Plant::PrimaryIgnoresCopies,
@@ -489,7 +484,7 @@ fn cases() -> Vec<Case> {
         case(Plant::RejoinForgotten, 0, &["V3"], kept("258_rejoin_after_a_promotion_of_the_same_number")),
         case(Plant::RejoinsWhilePaused, 0, &["S9"], kept("340_no_automatic_rejoin_in_a_pause")),
         case(Plant::RejoinsInManualMode, 0, &["S9"], kept("341_no_automatic_rejoin_in_manual_mode")),
-        case(Plant::RejoinsOutOfTurn, 0, &["R2"], kept("342_two_members_rejoin_one_at_a_time")),
+        case(Plant::RejoinsOutOfTurn, 4, &["R2"], kept("342_two_members_rejoin_one_at_a_time")),
         case(Plant::RepointsFrozen, 0, &["E2"], kept("343_a_frozen_standby_is_not_repointed")),
         case(Plant::CloneDisplaces, 0, &["I5"], kept("270_clone_of_the_primary")),
         case(Plant::AnyBootHoldsLease, 0, &["S2", "L1"], kept("272_clone_takes_the_primarys_address")),
@@ -592,7 +587,7 @@ fn cases() -> Vec<Case> {
             &["Q3", "Q8"],
             kept("385_winner_is_restored_before_its_promotion"),
         ),
-        case(Plant::SkippedTimelineBlocks, 46, &["V1"], kept("386_skipped_timeline_returns")),
+        case(Plant::SkippedTimelineBlocks, 1, &["V1"], kept("386_skipped_timeline_returns")),
         // That a standby is dead meanwhile is no excuse.
         case(Plant::DeadlineActsEarly, 0, &["H4", "H1"], {
             let stray = (20_000, Fault::StrayDeadlines { member: A, for_ms: 40_000 });

@@ -20,6 +20,25 @@ fn two_diverged_members_rejoin_without_the_operator() {
 }
 
 #[test]
+fn a_replaced_primary_rejoins_with_its_first_answer_unless_another_standby_may_come_first() {
+    for (third, waits) in [(witness(), false), (data(), true)] {
+        let other = vec![B, C, D, MemberId(4)];
+        let mut faults = vec![(10_000, Fault::Split { one: vec![A], other, for_ms: 20_000 })];
+        faults.extend(waits.then_some((25_000, Fault::KillHost { member: C, for_ms: 14_000 })));
+        let members = vec![data(), priority(200), third, witness(), witness()];
+        play_seeds(
+            &Scenario { rejoins: true, rejoin_loss_max: Some(16 << 20), ..short(scenario(members, faults)) },
+            4,
+            |o, _| {
+                let refused = when!(o, A, Decision::FollowRefused { .. });
+                let ordered = when!(o, A, Decision::AutomaticRejoinOrdered { .. });
+                assert_eq!(ordered[0] - refused[0] > 100.0, waits, "{refused:?}, {ordered:?}");
+            },
+        );
+    }
+}
+
+#[test]
 fn an_automatic_rejoin_waits_for_the_end_of_a_pause() {
     replay("340_no_automatic_rejoin_in_a_pause", |o| {
         let resumed = when!(o, A, Decision::PauseEnded(_));

@@ -17,6 +17,7 @@ impl Tools {
         let mut commands = Vec::new();
         let outcome = self.follow_and_repair(primary, &mut commands).await;
         self.observer.report(Observation::FollowCompleted { term, outcome, commands }).await;
+        self.prober.do_send(super::ProbeLocal);
         self.drop_left_slots().await;
     }
 

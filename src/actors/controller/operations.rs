@@ -48,6 +48,7 @@ pub(super) struct Tools {
     /// The promotion whose outcome is unknown.
     pub(super) attempt: Rc<RefCell<Option<Attempt>>>,
     pub(super) observer: Observer,
+    pub(super) prober: actix::Recipient<super::ProbeLocal>,
     pub(super) peers: PeerHandle<Envelope>,
     pub(super) poolers: Poolers,
     pub(super) shutdown: PlannedShutdown,

@@ -1,8 +1,9 @@
-//! Changes how the WAL receiver logs in. Only the controller may change `primary_conninfo`, because a
+//! Changes how and when the WAL receiver logs in. Only the controller may change `primary_conninfo`, because a
 //! write from elsewhere could undo a freeze (E2).
 
 use super::PostgresController;
 use super::operations::QUERY_TIMEOUT;
+use crate::watches::receiver::RetryStreaming;
 use actix::prelude::*;
 use std::path::PathBuf;
 use tokio::sync::oneshot;
@@ -50,6 +51,18 @@ impl Handler<ReplaceReceiver> for PostgresController {
                 Err(why) => {
                     slog::warn!(tools.logger, "could not change channel_binding in primary_conninfo"; "why" => %why);
                 }
+            }
+        });
+    }
+}
+
+impl Handler<RetryStreaming> for PostgresController {
+    type Result = ();
+
+    fn handle(&mut self, _: RetryStreaming, _: &mut Context<Self>) {
+        self.begin_if_free(|tools| async move {
+            if let Err(why) = tools.session.lock().await.retry_streaming(tools.until(QUERY_TIMEOUT)).await {
+                slog::info!(tools.logger, "the standby reconnects to the restarted primary by itself"; "why" => %why);
             }
         });
     }

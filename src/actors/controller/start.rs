@@ -26,8 +26,9 @@ impl Tools {
             StartOutcome::Touched { why } | StartOutcome::Failed { why } => Some(why.clone()),
         };
         self.observer.report(Observation::StartCompleted { outcome }).await;
-        if let Some(why) = failure {
-            self.report_failed_start(why).await;
+        match failure {
+            Some(why) => self.report_failed_start(why).await,
+            None => self.prober.do_send(super::ProbeLocal),
         }
     }
 

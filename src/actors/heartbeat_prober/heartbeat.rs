@@ -48,6 +48,8 @@ pub(super) struct Heartbeat {
     pub(super) identities: Option<Rc<IdentityWatch>>,
     /// `None` unless the target is this member.
     pub(super) local: Option<LocalWatches>,
+    /// The watch of the local WAL receiver, if the target is the other member that it should stream from.
+    pub(super) downstream: Option<Rc<ReceiverWatch>>,
     /// `None` unless the target is the primary.
     pub(super) commits: Option<CommitWatch>,
 }
@@ -175,6 +177,11 @@ impl Heartbeat {
         let ProbeOutcome::Answered(answer) = &probe.outcome else { return };
         if let (Some(receivers), Some(receiver)) = (self.receivers(), &answer.receiver) {
             receivers.found(receiver.pid);
+        }
+        if let Some(receivers) = &self.downstream
+            && !answer.in_recovery
+        {
+            receivers.see_primary(self.target, answer);
         }
         if let Some(commits) = &self.commits
             && !answer.in_recovery

@@ -4,16 +4,23 @@
 use super::complete_records::WholeRecords;
 use crate::support::complaint::Complaint;
 use crate::support::observer::Observer;
-use pgfo_events::{Observation, Timeline};
+use actix::{Message, Recipient};
+use pgfo_events::{MemberId, Observation, Timeline};
 use pgfo_postgres::{
-    Answer, DeathWatch, Postmaster, PostmasterError, Receiver, WalReceiver, newer_timeline_in_wal,
+    Answer, DeathWatch, Postmaster, PostmasterError, PostmasterStart, Receiver, WalReceiver,
+    newer_timeline_in_wal,
 };
 use slog::Logger;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use tokio::time::{Instant, timeout_at};
+
+/// Ends the standby's wait of `wal_retrieve_retry_interval`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct RetryStreaming;
 
 /// Watches the WAL receiver that the prober found last.
 pub struct ReceiverWatch {
@@ -24,6 +31,9 @@ pub struct ReceiverWatch {
     pub(crate) records: WholeRecords,
     /// The PID of the receiver that a task is waiting for.
     watched: Cell<Option<i32>>,
+    /// The primary and the start of its postmaster, as of its last answer.
+    primary: Cell<Option<(MemberId, PostmasterStart)>>,
+    controller: RefCell<Option<Recipient<RetryStreaming>>>,
 }
 
 /// A receiver, and the postmaster that it runs under.
@@ -39,6 +49,8 @@ impl ReceiverWatch {
             complaint: Complaint::new(logger),
             records,
             watched: Cell::default(),
+            primary: Cell::default(),
+            controller: RefCell::default(),
         })
     }
 
@@ -61,6 +73,24 @@ impl ReceiverWatch {
         };
         self.complaint.say("could not read the standby's timeline from pg_wal", &why);
         answer.timeline
+    }
+
+    /// Lets the controller reconnect the standby when its primary has restarted. Shadow mode does without that.
+    pub fn reconnect_through(&self, controller: Recipient<RetryStreaming>) {
+        self.controller.replace(Some(controller));
+    }
+
+    /// Records an answer of the primary.
+    pub(crate) fn see_primary(&self, primary: MemberId, answer: &Answer) {
+        let now = (primary, answer.postmaster_start);
+        let has_restarted =
+            self.primary.replace(Some(now)).is_some_and(|last| last.0 == primary && last != now);
+        if has_restarted
+            && self.watched.get().is_none()
+            && let Some(controller) = &*self.controller.borrow()
+        {
+            controller.do_send(RetryStreaming);
+        }
     }
 
     /// Records that PostgreSQL shows the receiver `pid`, and reports when that process exits.

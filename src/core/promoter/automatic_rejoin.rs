@@ -2,11 +2,13 @@
 //! (R5). The machine reads only its own state and the view. It is inactive until its settings are observed.
 
 use super::rejoin_turns::RejoinTurns;
-use crate::instances::{divergence_of, is_primary};
+use crate::instances::{divergence_of, is_primary, postgres_of};
 use crate::{BootNanos, MemberView, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::rejoin::{RunId, STUCK_AFTER};
-use pgfo_events::{Decision, Event, Message, Observation, ProbeReport, RejoinCheck, RejoinSettings, Term};
+use pgfo_events::{
+    Decision, Event, MemberId, Message, Observation, ProbeReport, RejoinCheck, RejoinSettings, Term,
+};
 use serde::{Deserialize, Serialize};
 
 /// The need for a rejoin must last this long, so that transient states are ignored.
@@ -107,6 +109,7 @@ impl AutomaticRejoin {
                 self.update_need(view);
                 self.counted = self.counted.filter(|_| divergence_of(view, view.me()).is_some());
             }
+            Observation::FreezeCompleted { .. } if is_certain_and_alone(view) => self.update_need(view),
             Observation::MessageReceived { from, message: Message::RejoinReported(report), .. } => {
                 self.turns.note(*from, report, view.now);
             }
@@ -154,6 +157,9 @@ impl AutomaticRejoin {
             Observation::HeartbeatDue { .. } if self.configured && !self.is_pending(view) => {
                 self.next_check(view).or_else(|| self.next_count(view))
             }
+            Observation::FreezeCompleted { .. } if is_certain_and_alone(view) && !self.is_pending(view) => {
+                self.next_check(view)
+            }
             Observation::RejoinChecked(check) => {
                 let run = RunId(view.process.nonce.wrapping_add(view.now.0));
                 let need = self.due(view).filter(|need| need.is_confirmed_by(check, self.is_unfinished));
@@ -193,7 +199,8 @@ impl AutomaticRejoin {
     fn due(&self, view: &MemberView) -> Option<Need> {
         let need = self.need.filter(|_| !self.backs_off(view))?;
         let ahead = view.settings.ids().filter(|m| *m < view.me() && divergence_of(view, *m).is_some());
-        let wait = SETTLES.0 + ahead.map(|_| HEAD_START.0).sum::<u64>();
+        let settles = if is_certain_and_alone(view) { 0 } else { SETTLES.0 };
+        let wait = settles + ahead.map(|_| HEAD_START.0).sum::<u64>();
         (view.now.nanos_since(need.since) >= wait).then_some(need)
     }
 
@@ -225,6 +232,18 @@ impl AutomaticRejoin {
             && !self.turns.is_taken(view.now);
         (can_count && !will_rejoin && !done).then_some(Decision::LossCountOrdered { term })
     }
+}
+
+/// A frozen position is final, and while all other standbys stream, none is about to claim an earlier turn (R2).
+fn is_certain_and_alone(view: &MemberView) -> bool {
+    let is_standby =
+        |member: &MemberId| Some(*member) != view.primary() && !view.settings.is_witness(*member);
+    let streams = |member| {
+        view.has_left(member) || postgres_of(view, member).is_some_and(|postgres| postgres.streaming)
+    };
+    view.is_replaced_primary()
+        && view.frozen_at().is_some()
+        && view.settings.others().filter(is_standby).all(streams)
 }
 
 fn cause(view: &MemberView) -> Option<Cause> {

@@ -281,7 +281,8 @@ impl Promoter {
         if switches && view.frozen_at().is_none() {
             // R3: the view has the history of the replaced data until the rejoin has seen the standby stream.
             let is_rejoining = self.automatic_rejoin.turns.awaits_streaming(view.me(), self.now());
-            if (!self.may_attach_yet() || self.is_former_primary_at_fork(winner)) && !is_rejoining {
+            let has_no_upstream = self.is_former_primary_at_fork(winner) || self.has_own_timeline(winner);
+            if (!self.may_attach_yet() || has_no_upstream) && !is_rejoining {
                 let nonce = view.process.nonce;
                 let promised = Decision::FreezePromised { term: winner.term, candidate: view.me(), nonce };
                 out.push(decided(promised));
@@ -332,6 +333,13 @@ impl Promoter {
             view.lineage() == Some(parent) && end == Some((Some(parent.timeline), Some(fork)))
         };
         self.starting.has_returned() && winner.fork().is_some_and(ends_there)
+    }
+
+    /// Data that was rewound or rebuilt from the winner would not be on the timeline that this member wrote as the primary.
+    fn has_own_timeline(&self, winner: &Announcement) -> bool {
+        let view = &self.view;
+        let own = view.lineage().map(|own| own.timeline).filter(|own| *own != winner.lineage.timeline);
+        view.is_replaced_primary() && own.is_some() && view.answer().is_some_and(|it| it.timeline == own)
     }
 
     /// Returns whether to keep waiting because announcements are missing and were requested, because a winner is about to be

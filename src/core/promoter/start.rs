@@ -197,7 +197,8 @@ impl Promoter {
         let calm = CALM_HEARTBEATS * view.settings.heartbeat_interval.0;
         // No election follows the restart of a standby, or of a primary during its pause, and clients are waiting.
         let wanted = self.starting.restarts() && (view.hands_off() || view.primary() != Some(view.me()))
-            || self.has_handed_over();
+            || self.has_handed_over()
+            || view.is_replaced_primary() && !view.primary_status.verdict.is_down();
         if view.hears_quorum() && !wanted && !view.keeps_role() { Nanos(calm) } else { Nanos(0) }
     }
 }

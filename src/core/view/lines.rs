@@ -2,7 +2,7 @@
 //! A timeline number alone never identifies a timeline history.
 
 use super::{HISTORY_MAX, MemberView};
-use crate::{BootNanos, Plant, planted};
+use crate::{BootNanos, Change, Plant, planted};
 use pgfo_events::{Announcement, Answer, Frozen, Lineage, MemberId, Position, Term, Timeline, Verdict};
 
 impl MemberView {
@@ -22,6 +22,16 @@ impl MemberView {
         }
         self.answer()
             .is_some_and(|a| self.local.receiver_ran_in == Some(a.postmaster_started) || a.waits_for_wal)
+    }
+
+    /// Returns whether another member is the primary, while the local data still has the history that this member wrote.
+    pub(crate) fn is_replaced_primary(&self) -> bool {
+        let wrote = |it: &Announcement| it.primary == self.me() && Some(it.lineage) == self.lineage();
+        self.applies(Change::ReplacedPrimaryReturnsAtOnce)
+            && self
+                .announced()
+                .is_some_and(|it| it.primary != self.me() && Some(it.lineage) != self.lineage())
+            && self.winners.history.iter().any(wrote)
     }
 
     /// Returns the approximate position, which is used only to rank candidates (E1).

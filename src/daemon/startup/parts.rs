@@ -381,14 +381,26 @@ impl IoActors {
             targets,
             winner,
             probed,
-            receivers,
+            receivers.clone(),
             identities,
             (commits, findings),
             logger.clone(),
         );
+        let is_shadow = shared.shadow.is_some();
         let operator = controller.map(|config| {
-            PostgresController::start(config, winner, shared, controlled, peers.clone(), logger.clone())
+            PostgresController::start(
+                config,
+                winner,
+                shared,
+                controlled,
+                prober.clone().recipient(),
+                peers.clone(),
+                logger.clone(),
+            )
         });
+        if let (Some(receivers), Some(operator), false) = (receivers, &operator, is_shadow) {
+            receivers.reconnect_through(operator.clone().recipient());
+        }
         (prober, operator)
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::health::rejoin::Rejoins;
 use crate::settings;
-use pgfo_actors::Observer;
+use pgfo_actors::{Observer, ProbeLocal};
 use pgfo_config::Config;
 use pgfo_core::{Nanos, RejoinJob};
 use pgfo_events::rejoin::{News, Outcome, RejoinReport, RejoinRequest, RunId};
@@ -29,6 +29,7 @@ pub(crate) struct Rejoining {
     pub(crate) path: PathBuf,
     pub(crate) observer: Observer,
     pub(crate) rejoins: Rejoins,
+    pub(crate) prober: actix::Recipient<ProbeLocal>,
 }
 
 impl Rejoining {
@@ -101,6 +102,7 @@ impl Rejoining {
             }
         };
         let ended = self.command(&[&[format!("--run={}", run.0)][..], options].concat()).await;
+        self.prober.do_send(ProbeLocal);
         if timeout(ASK_MAX, end_reported).await.is_err() {
             let is_well = ended.as_ref().is_ok_and(ExitStatus::success);
             let how = ended.as_ref().map_or_else(ToString::to_string, ToString::to_string);

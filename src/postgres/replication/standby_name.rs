@@ -85,6 +85,12 @@ impl Session {
         self.alter(&[alter_set("primary_conninfo", after)], deadline).await.map_err(hidden).map(|()| true)
     }
 
+    /// Reloads the configuration, which is the only way to end the wait of `wal_retrieve_retry_interval`.
+    pub async fn retry_streaming(&mut self, deadline: Instant) -> Outcome<()> {
+        self.changeable_upstream(deadline).await?;
+        self.alter(&[], deadline).await
+    }
+
     /// Returns the upstream settings and the parameters of `primary_conninfo`, unless they must not be changed now.
     pub(crate) async fn changeable_upstream(
         &mut self,
