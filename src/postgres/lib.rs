@@ -67,7 +67,7 @@ pub use inventory::has_rule;
 pub use probing::client_commit::{ClientCommit, commit_as_client};
 pub use probing::clients::{Client, ClientLimits, ClientSessions, DatabaseUse, RoleAccess};
 pub use probing::instance::{Instance, Sender};
-pub use probing::logins::{Backend, Logins, terminate_abandoned_logins};
+pub use probing::logins::{Backend, Logins, have_logins_piled_up, terminate_abandoned_logins};
 pub use probing::probe::{Probe, Prober};
 pub use probing::service::{Proven, recovery_work, sending_work};
 pub use processes::cpu_priority::renice_if_overloaded;

@@ -10,7 +10,7 @@ use procfs_core::process::{Io, MountInfos, Schedstat};
 use procfs_core::{ExplicitSystemInfo, FromBufReadSI as _, FromRead, ProcessCGroups};
 use std::fmt::Display;
 use std::fs::{self, File};
-use std::io::{self, BufRead as _, BufReader};
+use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -21,8 +21,11 @@ pub use procfs_core::process::{MountInfo, Stat, Status};
 /// The unit of the times in [`Stat`]: a hundredth of a second on x86 and ARM.
 pub const TICK_NANOS: u64 = 10_000_000;
 
+/// These files report no size, so `fs::read` would ask for it in vain, and then read in steps of 32 bytes.
 fn read(process: impl Display, file: &str) -> io::Result<Vec<u8>> {
-    fs::read(format!("/proc/{process}/{file}"))
+    let mut bytes = Vec::with_capacity(1024);
+    File::open(format!("/proc/{process}/{file}"))?.take(u64::MAX).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 fn parse<T: FromRead>(bytes: &[u8]) -> io::Result<T> {
@@ -179,7 +182,6 @@ pub fn listeners(port: u16) -> io::Result<Vec<IpAddr>> {
 mod tests {
     use super::*;
     use std::ffi::OsStr;
-    use std::io::Read as _;
     use std::net::{TcpListener, TcpStream};
     use std::os::unix::ffi::OsStrExt as _;
     use std::process::{Child, Command, Stdio};

@@ -102,6 +102,15 @@ fn servers_without_tls_get_it_and_still_start_everywhere() {
     );
     let binds = "conninfo ~ 'db1' AND conninfo ~ 'channel_binding=require' FROM pg_stat_wal_receiver";
     await_true(&hosts, "node2", "bound to the other name", binds);
+    // A change that times out can reach the file without a reload.
+    let unloaded = format!(
+        "systemctl stop pgfo; cd {data}; cp postgresql.auto.conf /tmp/bound; {psql} -c \"{alias}\"; {reload}
+        until {psql} -XAtc 'SELECT conninfo FROM pg_stat_wal_receiver' | grep channel_binding=prefer; do sleep 0.2; done
+        cat /tmp/bound > postgresql.auto.conf; systemctl start pgfo",
+        psql = hosts.psql("node2")
+    );
+    hosts.run("node2", &unloaded);
+    await_true(&hosts, "node2", "bound without the reload", binds);
     hosts.run("node1", "pgfo config reset ssl_cert_file ssl_key_file");
     await_true(
         &hosts,

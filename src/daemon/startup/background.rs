@@ -285,6 +285,7 @@ fn maintain_postgres(
         path: parts.path.clone(),
         observer: parts.observer(Actor::PostgresController),
         rejoins: parts.rejoins.clone(),
+        prober: parts.prober.clone().recipient(),
     });
     spawn_vital("rejoin on request", logger, Rc::clone(&rejoining).obey(rejoin_orders));
     spawn_vital("automatic rejoin", logger, rejoining.run_jobs(rejoin_jobs));
@@ -380,6 +381,7 @@ fn maintain<T: Task + 'static>(parts: &Parts, task: impl FnOnce(&Context) -> T) 
         findings: parts.findings.clone(),
         logger: parts.logger.clone(),
         links: Default::default(),
+        local: Default::default(),
     };
     let task = task(&context);
     spawn_vital(T::NAME, &parts.logger, context.run(task));

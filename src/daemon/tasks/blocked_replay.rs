@@ -3,8 +3,6 @@
 
 use super::runner::{Context, Task, deadline};
 use crate::health::replication::waiting;
-use crate::settings;
-use anyhow::Context as _;
 use pgfo_actors::{CommitWatch, Observer, record_measures};
 use pgfo_core::MemberView;
 use pgfo_events::{Lsn, SyncObstacle, printable};
@@ -55,8 +53,7 @@ impl Task for BlockedReplay {
         let session = match &mut self.session {
             Some(session) => session,
             none => {
-                let local =
-                    settings::local(&context.config.borrow())?.context("the member has no PostgreSQL")?;
+                let local = context.local()?;
                 none.insert(Session::new(local, &postgres.data_directory).reporting_to(self.measures.clone()))
             }
         };

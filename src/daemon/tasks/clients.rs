@@ -6,7 +6,6 @@ mod roles;
 
 use super::runner::{Context, Task, deadline};
 use crate::health::readiness::finding_of;
-use crate::settings;
 use anyhow::Context as _;
 use databases::{Databases, refuses_any_client};
 use pgfo_api::vip::VipSettings;
@@ -102,7 +101,7 @@ impl ClientWatch {
     /// Returns the PIDs of the complete sessions.
     async fn query(&mut self, context: &Context, seen: &mut Conditions) -> anyhow::Result<BTreeSet<i32>> {
         let me = context.view.borrow().me();
-        let local = settings::local(&context.config.borrow())?.context("the member has no PostgreSQL")?;
+        let local = context.local()?;
         let own = local.conninfo().dbname();
         let link = context.link(me).await.inspect_err(|why| {
             let refusal = why.downcast_ref().filter(|it| refuses_any_client(it));

@@ -2,7 +2,6 @@
 
 use super::edits::Edits;
 use super::runner::{Context, Task, deadline};
-use crate::settings;
 use anyhow::{Context as _, bail};
 use pgfo_postgres::commit_guard::server::{self, Server, State};
 use pgfo_postgres::commit_guard::{CommitGuard, PRELOAD, without_library};
@@ -141,7 +140,7 @@ impl CommitGuardTask {
         if Sessionless::of(&self.host.data_dir).is_some() {
             return Ok(Vec::new());
         }
-        let connector = settings::local(&context.config.borrow())?.context("the member has no PostgreSQL")?;
+        let connector = context.local()?;
         let link = match self.link.take().filter(|link| !link.is_closed()) {
             Some(link) => link,
             None => self.log_in(context, &connector).await?,

@@ -2,10 +2,9 @@
 //! there is locked, or a login trigger hangs. The clients of other databases could otherwise not log in, although neither concerns them.
 
 use super::runner::{Context, Task};
-use crate::settings;
 use anyhow::Context as _;
 use pgfo_events::printable;
-use pgfo_postgres::{terminate_abandoned_logins, terminate_waiting_logins};
+use pgfo_postgres::{have_logins_piled_up, terminate_abandoned_logins, terminate_waiting_logins};
 use pgfo_system::blocking::blocking;
 use pgfo_system::finding::{Check, Finding};
 use slog::warn;
@@ -30,15 +29,17 @@ impl Task for OwnDatabase {
     }
 
     async fn round(&mut self, context: &Context) -> anyhow::Result<Vec<Finding>> {
-        let config = context.config.borrow().clone();
+        let dir = context.config.borrow().postgres.as_ref().map(|it| it.data_directory.clone());
+        let (dir, local) = (dir.context("there is no PostgreSQL")?, context.local()?);
+        let connector = local.clone();
         let checked = blocking(move || {
-            let (local, postgres) =
-                settings::local(&config)?.zip(config.postgres).context("there is no PostgreSQL")?;
-            let (dir, login) = (&postgres.data_directory, local.conninfo());
-            let terminated = terminate_waiting_logins(dir, login)? + terminate_abandoned_logins(dir, login)?;
-            anyhow::Ok((terminated > 0, local))
+            if !have_logins_piled_up(&dir)? {
+                return anyhow::Ok(0);
+            }
+            let login = connector.conninfo();
+            Ok(terminate_waiting_logins(&dir, login)? + terminate_abandoned_logins(&dir, login)?)
         });
-        let (is_terminating, local) = checked.await?;
+        let is_terminating = checked.await? > 0;
         if !std::mem::replace(&mut self.was_terminating, is_terminating) && is_terminating {
             warn!(
                 context.logger,

@@ -4,7 +4,6 @@
 //! The task reads WAL only after the directories of the databases have changed, and does nothing while the replay stands still.
 
 use super::runner::{Context, Task, deadline};
-use crate::settings;
 use anyhow::Context as _;
 use pgfo_events::{Answer, Lsn};
 use pgfo_postgres::rejoin::{database_changes, replayed_copy};
@@ -93,7 +92,7 @@ impl Task for Restartpoints {
         }
         // PostgreSQL skips the restartpoint unless it has replayed a new checkpoint, so a later round may have to repeat it.
         if !self.is_protected().await? {
-            let local = settings::local(&context.config.borrow())?.context("the member has no PostgreSQL")?;
+            let local = context.local()?;
             checkpoint(&local, &self.data_dir, |_| {}).await.context("could not make a restartpoint")?;
             if self.is_protected().await? {
                 info!(context.logger, "made a restartpoint, because a database was copied or moved");

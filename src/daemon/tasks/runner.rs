@@ -7,7 +7,7 @@ use pgfo_actors::sleep_about;
 use pgfo_config::Config;
 use pgfo_core::MemberView;
 use pgfo_events::MemberId;
-use pgfo_postgres::Link;
+use pgfo_postgres::{Connector, Link};
 use pgfo_system::blocking::blocking;
 use pgfo_system::finding::{Finding, Findings};
 use pgfo_system::{limited, os};
@@ -62,9 +62,19 @@ pub(crate) struct Context {
     pub(crate) logger: Logger,
     /// The open connections, and when each was last used.
     pub(crate) links: RefCell<BTreeMap<MemberId, (Rc<Link>, Instant)>>,
+    pub(crate) local: RefCell<Option<Connector>>,
 }
 
 impl Context {
+    /// Returns the connector of the local PostgreSQL. It is built again after a failed round or a change of the configuration.
+    pub(crate) fn local(&self) -> anyhow::Result<Connector> {
+        let mut known = self.local.borrow_mut();
+        if known.is_none() {
+            *known = settings::local(&self.config.borrow())?;
+        }
+        known.clone().context("the member has no PostgreSQL")
+    }
+
     /// Returns a connection to a member's PostgreSQL that stays open for the next rounds, unless a round fails.
     pub(crate) async fn link(&self, member: MemberId) -> anyhow::Result<Rc<Link>> {
         let open = self.links.borrow_mut().remove(&member).filter(|(link, _)| !link.is_closed());
@@ -94,6 +104,9 @@ impl Context {
             failure = why;
         };
         loop {
+            if config.has_changed().unwrap_or(false) || failing_since.is_some() {
+                self.local.take();
+            }
             // A connection that began without TLS must not last.
             let now = config.borrow_and_update().membership.protected.clone();
             if std::mem::replace(&mut protected, now) != protected {
@@ -125,7 +138,7 @@ impl Context {
                 }
             }
             tokio::select! {
-                Ok(()) = config.changed() => {}
+                Ok(()) = config.changed() => config.mark_changed(),
                 () = task.woken() => {}
                 () = sleep_about(pause) => {}
             }
@@ -219,7 +232,7 @@ mod tests {
             await_findings(&[]).await;
         };
         tokio::select! {
-            () = Context { config, view, findings, logger, links: RefCell::default() }.run(Scripted(script)) => unreachable!(),
+            () = Context { config, view, findings, logger, links: RefCell::default(), local: RefCell::default() }.run(Scripted(script)) => unreachable!(),
             done = timeout(Duration::from_secs(30), steps) => done.unwrap(),
         }
     }

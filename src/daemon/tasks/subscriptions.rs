@@ -1,8 +1,6 @@
 //! Makes the subscriptions of a primary with quorum commit wait for the standbys. Their publishers never send a confirmed row again.
 
 use super::runner::{Context, STATEMENT_TIMEOUT, Task, deadline};
-use crate::settings;
-use anyhow::Context as _;
 use pgfo_core::MemberView;
 use pgfo_postgres::AsynchronousSubscription;
 use pgfo_system::finding::{Check, Finding};
@@ -53,8 +51,7 @@ impl Task for SubscriptionTask {
         }
         self.failure = None;
         for one in all.iter().filter(|it| it.is_changeable) {
-            let server =
-                settings::local(&context.config.borrow())?.context("the member has no PostgreSQL")?;
+            let server = context.local()?;
             match one.synchronize(&server, STATEMENT_TIMEOUT).await {
                 Ok(()) => {
                     info!(context.logger, "set synchronous_commit = on for a subscription";

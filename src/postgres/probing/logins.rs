@@ -2,7 +2,9 @@
 //! reads the titles of the processes. That needs no session. All calls block.
 
 use crate::conninfo::ConnInfo;
-use crate::processes::process::{Postmaster, PostmasterError, age, children, signal_member};
+use crate::guard::procs::children;
+use crate::guard::protocol::ProcessId;
+use crate::processes::process::{Postmaster, PostmasterError, age, signal_member};
 use pgfo_system::proc;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
@@ -80,6 +82,11 @@ impl Logins {
     }
 }
 
+/// Returns whether more logins are under way than stay after the abandoned ones are terminated.
+pub fn have_logins_piled_up(data_dir: &Path) -> io::Result<bool> {
+    Ok(backends(data_dir)?.iter().filter(|it| it.shows_login()).count() > ABANDONED_MAX)
+}
+
 /// Terminates the logins that pgfo has given up and that sleep after their authentication, as in a login trigger. PostgreSQL applies no
 /// timeout to them. Returns their number. `own` is the local login.
 pub fn terminate_abandoned_logins(data_dir: &Path, own: &ConnInfo) -> io::Result<usize> {
@@ -106,7 +113,8 @@ fn backends(data_dir: &Path) -> io::Result<Vec<Backend>> {
         opened => opened.map_err(io::Error::other)?,
     };
     let parsed = |pid| proc::title(pid).map(|title| Backend::parse(pid, &title)).transpose();
-    children(postmaster.pid())?.into_iter().filter_map(parsed).collect()
+    // A zombie has no title.
+    children(ProcessId(postmaster.pid()))?.into_iter().map(|child| child.0).filter_map(parsed).collect()
 }
 
 /// Returns the processes that have at least this age, the oldest first.
