@@ -128,6 +128,8 @@ fn a_snapshot_that_is_restored_in_a_pause_starts_sealed_and_loses_no_commit() {
     let cluster = support::healthy(support::quick_cluster().data(3));
     let primary = cluster.node("node1");
     let snapshot = snapshot_in_a_pause(&cluster, primary);
+    // M7: the last 2 s of the log may be unflushed, and a new daemon writes the first records again before it gets a heartbeat.
+    std::thread::sleep(std::time::Duration::from_secs(5));
     commit_orders(&cluster, primary);
     // A heartbeat that reports these commits also reports a flushed position of the log that is beyond the snapshot.
     let written = support::receive_lsn(cluster.node("node2"));
