@@ -15,4 +15,5 @@ while True:
         print(*row, sep="|", flush=True)
     except psycopg.OperationalError as error:
         print(error, file=sys.stderr)
+        pool.drain()
     time.sleep(0.02)
