@@ -119,6 +119,22 @@ crate::extensions! {
 }
 
 impl Settings {
+    /// Returns the longest time between the last heartbeat in the log and a crash. The daemon flushes every record within 2 s.
+    pub const fn unflushed_max(&self) -> Nanos {
+        Nanos(Nanos::from_millis(2_000).0 + self.heartbeat_interval.0)
+    }
+
+    /// R4: returns how long a primary may commit after its last heartbeat in the log. With short timings, the margin must still cover the
+    /// heartbeats that a power cut takes from the end of the log.
+    pub fn elected_margin(&self) -> Nanos {
+        self.lease_duration.max(self.unflushed_max())
+    }
+
+    /// R4: returns the largest margin after a member's last heartbeat. It does not explain a start of PostgreSQL.
+    pub fn start_margin(&self) -> Nanos {
+        Nanos(self.elected_margin().0 + self.unflushed_max().0)
+    }
+
     pub fn is_in_maintenance(&self, member: MemberId) -> bool {
         self.extensions.in_maintenance.contains(&member)
     }

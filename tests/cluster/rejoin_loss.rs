@@ -109,6 +109,45 @@ fn commits_after_a_clean_stop_without_a_daemon_are_protected_too() {
     });
 }
 
+/// The standby has also received commits of the manually started instance, and a later checkpoint.
+#[test]
+fn a_manual_start_before_the_fork_point_protects_the_commits_after_it() {
+    let builder = support::quick_cluster().data(2).witness(1);
+    let cluster = healthy(builder.toml("[rejoin]\nmode = \"rewind\"\n"));
+    let (old, standby) = (cluster.node("node1"), cluster.node("node2"));
+    support::without_salvage(old);
+    cluster.nodes().iter().for_each(|node| node.kill_daemon().unwrap());
+    old.kill_node().unwrap();
+    old.start_postgres().unwrap();
+    old.query("CREATE TABLE orders (id int); SELECT pg_switch_wal(); CHECKPOINT").unwrap();
+    standby.query("SELECT pg_reload_conf()").unwrap();
+    support::wait_received(&cluster, old, standby);
+    standby.query("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
+    standby.query("SELECT pg_reload_conf()").unwrap();
+    cluster.wait_streaming(old, 0, within(10)).unwrap();
+    old.query("INSERT INTO orders VALUES (1)").unwrap();
+    old.kill_node().unwrap();
+
+    standby.start_daemon().unwrap();
+    cluster.node("witness1").start_daemon().unwrap();
+    let primary = cluster.wait_primary(Some("node1"), within(30)).unwrap();
+    return_as_a_standby(&cluster, old, primary);
+    assert_eq!(old.query_one("SELECT count(*) FROM orders").unwrap(), "1");
+    finish(&cluster);
+}
+
+/// Starts the former primary, and waits until its rejoin is refused.
+fn return_as_a_standby(cluster: &Cluster, old: &Node, primary: &Node) {
+    // As `pgfo guard` would. The daemon does not seal it if it learns of the new primary before it finds PostgreSQL stopped.
+    fs::write(old.data_directory().unwrap().join("standby.signal"), "").unwrap();
+    old.start_daemon().unwrap();
+    await_status(cluster, old, "its fence", |status| {
+        status["primary"] == primary.name() && status["members"][0]["state"] == "stopped, sealed"
+    });
+    old.start_postgres().unwrap();
+    await_complaint(cluster, primary, "does not show that an elected primary wrote");
+}
+
 /// The operator starts the old primary without `standby.signal`, so that it writes on its old timeline.
 fn commit_after_a_manual_start(before_the_loss: fn(&Node)) {
     let builder = support::quick_cluster().data(2).witness(1);
@@ -122,14 +161,7 @@ fn commit_after_a_manual_start(before_the_loss: fn(&Node)) {
     old.start_postgres().unwrap();
     old.query("CREATE TABLE orders AS SELECT generate_series(1, 3)").unwrap();
     old.stop_postgres(StopMode::Fast).unwrap();
-    // As `pgfo guard` would. The daemon does not seal it if it learns of the new primary before it finds PostgreSQL stopped.
-    fs::write(old.data_directory().unwrap().join("standby.signal"), "").unwrap();
-    old.start_daemon().unwrap();
-    await_status(&cluster, old, "its fence", |status| {
-        status["primary"] == primary.name() && status["members"][0]["state"] == "stopped, sealed"
-    });
-    old.start_postgres().unwrap();
-    await_complaint(&cluster, primary, "does not show that an elected primary wrote");
+    return_as_a_standby(&cluster, old, primary);
     assert_eq!(old.query_one("SELECT count(*) FROM orders").unwrap(), "3");
     assert_eq!(kept_directories(old), [] as [PathBuf; 0]);
 

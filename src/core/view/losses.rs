@@ -14,8 +14,6 @@ use pgfo_replay::{Nanos, WallNanos};
 
 /// A standby that was seen streaming may receive WAL for this many heartbeats before the next probe shows that it stopped.
 const STREAMING_HEARTBEATS: u64 = 2;
-/// The daemon flushes every record within this time.
-const UNFLUSHED_MAX: Nanos = Nanos::from_millis(2_000);
 
 impl MemberView {
     /// R4: decides whether an automatic rejoin may discard this WAL.
@@ -113,7 +111,7 @@ impl MemberView {
     pub(super) fn fold_losses(&mut self, record: &Record) {
         if self.fold_received_wal(&record.event) {
             self.data.elected_until =
-                self.data.elected_until.max(Some(later(record.wall, self.unflushed_max())));
+                self.data.elected_until.max(Some(later(record.wall, self.settings.unflushed_max())));
         }
         match &record.event {
             Event::Observed(Observation::HeartbeatDue { .. }) => self.extend_elected(record.wall),
@@ -121,7 +119,7 @@ impl MemberView {
                 if matches!(event, Event::Decided(Decision::ElectionWon { .. }))
                     || self.is_resumption(event) =>
             {
-                self.data.elected_until = Some(later(record.wall, self.elected_margin()));
+                self.data.elected_until = Some(later(record.wall, self.settings.elected_margin()));
             }
             // The fence is complete (L8). A lease that ended before this process started leaves a gap that it did not observe.
             Event::Decided(Decision::LeaseReleased { term, .. }) => {
@@ -179,8 +177,10 @@ impl MemberView {
 
     /// The guard let the primary write until a deadline whose last extensions may be missing from the log.
     fn extend_elected_to_fence(&mut self, fenced_by: WallNanos) {
-        self.data.elected_until =
-            self.data.elected_until.map(|until| fenced_by.clamp(until, later(until, self.unflushed_max())));
+        self.data.elected_until = self
+            .data
+            .elected_until
+            .map(|until| fenced_by.clamp(until, later(until, self.settings.unflushed_max())));
     }
 
     fn extend_elected(&mut self, now: WallNanos) {
@@ -189,27 +189,16 @@ impl MemberView {
                 && self.lineage() == self.announced().map(|winner| winner.lineage)
         };
         if self.lease_is_valid() || self.hands_off() {
-            self.data.elected_until = Some(later(now, self.elected_margin()));
+            self.data.elected_until = Some(later(now, self.settings.elected_margin()));
         } else if streams() {
             let unseen = Nanos(STREAMING_HEARTBEATS * self.settings.heartbeat_interval.0);
-            self.data.elected_until = Some(later(now, unseen.max(self.unflushed_max())));
+            self.data.elected_until = Some(later(now, unseen.max(self.settings.unflushed_max())));
         }
-    }
-
-    /// With short timings, the margin must still cover the heartbeats that a power cut takes from the end of the log.
-    pub(super) fn elected_margin(&self) -> Nanos {
-        self.settings.lease_duration.max(self.unflushed_max())
     }
 
     /// R4: the margins explain the commits of a postmaster that was already running, but no start, which may have been manual.
     pub(super) fn was_certainly_elected(&self, at: WallNanos) -> bool {
-        let margins = Nanos(self.elected_margin().0 + self.unflushed_max().0);
-        self.data.elected_until.is_some_and(|until| later(at, margins) <= until)
-    }
-
-    /// Returns the longest time between the last heartbeat in the log and a crash.
-    fn unflushed_max(&self) -> Nanos {
-        Nanos(UNFLUSHED_MAX.0 + self.settings.heartbeat_interval.0)
+        self.data.elected_until.is_some_and(|until| later(at, self.settings.start_margin()) <= until)
     }
 
     /// The old primary may never return to have its WAL read. Its last reported position is a lower bound for the loss.

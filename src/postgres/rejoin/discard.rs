@@ -48,7 +48,14 @@ pub(super) fn measure(
         }
         _ => return Ok(None),
     };
-    let reading = Reading::of(tools, &job.data_dir.join("pg_wal"), &stretches, own.control.segment_bytes)?;
+    let (wal, segment_bytes) = (job.data_dir.join("pg_wal"), own.control.segment_bytes);
+    let mut reading = Reading::of(tools, &wal, &stretches, segment_bytes)?;
+    let forked =
+        stretches.first().and_then(|first| own.history.iter().find(|it| it.timeline == first.timeline));
+    if let Some(forked) = forked {
+        let common = Stretch { timeline: forked.timeline, from: forked.begin, to: fork };
+        reading.find_earlier_start(tools, &wal, common, segment_bytes, job.start_margin)?;
+    }
     let found = Divergence {
         system_id: own.control.system_id,
         timeline: line.timeline,

@@ -1,9 +1,9 @@
 //! Determines the lost transactions and rows after the fork point, by reading the WAL with `pg_waldump`. A row counts only if
 //! its transaction committed in that WAL.
 
-use super::error::RejoinError;
+use super::error::{RejoinError, at};
 use super::histories::{Stretch, file_name};
-use super::tools::{Tools, last_words};
+use super::tools::{STALL, Tools, last_words};
 use crate::CommandEnd;
 use pgfo_events::Lsn;
 use pgfo_events::loss::{Divergence, Interval};
@@ -12,12 +12,11 @@ use pgfo_replay::Nanos;
 use pgfo_replay::WallNanos;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// Relations with a lower file number belong to PostgreSQL itself.
 const OWN_BELOW: u32 = 16_384;
 const PAGE_BYTES: u64 = 8_192;
-/// An upper bound on the size of a checkpoint record.
-pub(super) const CHECKPOINT_BYTES_MAX: u64 = 256;
 /// The part of a logical message's line that is examined. The line has three characters for each byte of the payload.
 const MESSAGE_BYTES_MAX: usize = 4_096;
 /// The OID of `pg_default`.
@@ -52,13 +51,12 @@ pub(super) struct Reading {
     commit_times: Option<(WallNanos, WallNanos)>,
     /// The longest interval between two commits.
     gap: Option<Interval>,
-    /// The records before this position count only for `has_just_started`.
-    begin: Lsn,
     /// The position up to which the WAL was read. A WAL switch record skips the rest of its segment.
     read_to: Lsn,
     switched: bool,
-    /// A start as a primary follows a shutdown checkpoint, or writes one at the end of crash recovery.
-    has_just_started: bool,
+    /// The position of a shutdown checkpoint that no commit has followed yet. A start as a primary follows such a checkpoint, or writes
+    /// one at the end of crash recovery.
+    started_at: Option<Lsn>,
     pub(super) first_commit_after_start: Option<WallNanos>,
     transactions: u64,
     first_commit: Option<String>,
@@ -81,24 +79,8 @@ impl Reading {
             let (stretch, missing) = whole.in_files(segment_bytes, |name| wal.join(name).exists());
             reading.missing = reading.missing.or(missing);
             let Some(stretch) = stretch else { continue };
-            // A standby receives the checkpoint of a clean shutdown, so that record can precede the fork point.
-            let earlier = Lsn(stretch.from.0 - (stretch.from.0 % segment_bytes).min(CHECKPOINT_BYTES_MAX));
-            let arguments = Stretch { from: earlier, ..stretch }.dump_arguments(wal, segment_bytes);
-            let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-            (reading.begin, reading.read_to, reading.switched) = (stretch.from, stretch.from, false);
-            let report = tools.run(
-                super::tools::STALL,
-                "pg_waldump",
-                &arguments,
-                &[("TZ", "UTC")],
-                &mut |bytes| reading.feed(bytes),
-                &mut |_| {},
-            );
-            // `pg_waldump` exits with 1 at the end of the WAL, which is expected here.
-            if !matches!(report.end, CommandEnd::Exited(0 | 1)) {
-                let why = last_words(&report.output_tail);
-                return Err(RejoinError::Failed(format!("pg_waldump did not finish: {why}")));
-            }
+            (reading.read_to, reading.switched) = (stretch.from, false);
+            reading.dump(tools, None, stretch.dump_arguments(wal, segment_bytes))?;
             // `pg_waldump` also exits with 1 at a damaged record.
             let end = reading.read_to.0;
             let end = if reading.switched { end.next_multiple_of(segment_bytes) } else { end };
@@ -107,6 +89,48 @@ impl Reading {
             }
         }
         Ok(reading)
+    }
+
+    /// Reads the records of one resource manager, or of all.
+    fn dump(&mut self, tools: &Tools, manager: Option<&str>, range: Vec<String>) -> Result<(), RejoinError> {
+        let filter = manager.into_iter().flat_map(|manager| ["--rmgr", manager]);
+        let arguments = Vec::from_iter(filter.chain(range.iter().map(String::as_str)));
+        let feed = &mut |bytes: &[u8]| self.feed(bytes);
+        let report = tools.run(STALL, "pg_waldump", &arguments, &[("TZ", "UTC")], feed, &mut |_| {});
+        // `pg_waldump` exits with 1 at the end of the WAL, which is expected here.
+        if matches!(report.end, CommandEnd::Exited(0 | 1)) {
+            return Ok(());
+        }
+        Err(RejoinError::Failed(format!("pg_waldump did not finish: {}", last_words(&report.output_tail))))
+    }
+
+    /// The next primary may have received WAL from an instance that was started manually, so that the start precedes the fork point. This
+    /// looks for such a start in the part of `common` that was written within `margin` of the last commit.
+    pub(super) fn find_earlier_start(
+        &mut self,
+        tools: &Tools,
+        wal: &Path,
+        common: Stretch,
+        segment_bytes: u64,
+        margin: Duration,
+    ) -> Result<(), RejoinError> {
+        let Some((first, last)) = self.commit_times.filter(|_| self.first_commit_after_start.is_none())
+        else {
+            return Ok(());
+        };
+        let since = UNIX_EPOCH + Duration::from_nanos(last.0.unsigned_abs()).saturating_sub(margin);
+        let recent = common.written_since(wal, segment_bytes, since).map_err(at("could not read", wal))?;
+        let Some(recent) = recent else { return Ok(()) };
+        let mut earlier = Self::default();
+        earlier.dump(tools, Some("XLOG"), recent.dump_arguments(wal, segment_bytes))?;
+        let Some(from) = earlier.started_at else { return Ok(()) };
+        earlier.dump(
+            tools,
+            Some("Transaction"),
+            Stretch { from, ..recent }.dump_arguments(wal, segment_bytes),
+        )?;
+        self.first_commit_after_start = earlier.first_commit_after_start.or(Some(first));
+        Ok(())
     }
 
     /// Returns the tables that existed before the fork point, which the new primary may know.
@@ -160,13 +184,10 @@ impl Reading {
             field("len (rec/tot):").and_then(|both| both.split('/').nth(1)?.trim().parse::<u64>().ok());
         let (length, begin) = (length.unwrap_or(0), field("lsn:").and_then(|lsn| lsn.parse::<Lsn>().ok()));
         match (manager, description.split(' ').next()) {
-            ("XLOG", Some("CHECKPOINT_SHUTDOWN")) => self.has_just_started = true,
+            ("XLOG", Some("CHECKPOINT_SHUTDOWN")) => self.started_at = begin,
             // The log has to explain a promotion by its timeline.
-            ("XLOG", Some("END_OF_RECOVERY")) => self.has_just_started = false,
+            ("XLOG", Some("END_OF_RECOVERY")) => self.started_at = None,
             _ => {}
-        }
-        if begin.is_some_and(|begin| begin < self.begin) {
-            return;
         }
         self.bytes += length;
         if let Some(begin) = begin {
@@ -241,7 +262,7 @@ impl Reading {
     /// Records that a client may rely on all WAL read so far. A time that cannot be parsed counts as later than any election.
     fn acknowledged(&mut self, time: &str) {
         let time = humantime::parse_rfc3339_weak(time.trim().trim_end_matches(" UTC")).ok();
-        let nanos = time.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+        let nanos = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
         let at = WallNanos(nanos.and_then(|nanos| i64::try_from(nanos.as_nanos()).ok()).unwrap_or(i64::MAX));
         let (first, last) = self.commit_times.unwrap_or((at, at));
         // A backend reads the clock before it writes its record, so the times are not in order, and one may split the gap.
@@ -251,7 +272,7 @@ impl Reading {
         self.gap = parts.chain(new).max_by_key(|gap| gap.length());
         self.commit_times = Some((first.min(at), last.max(at)));
         self.committed_bytes = self.bytes;
-        if std::mem::take(&mut self.has_just_started) {
+        if self.started_at.take().is_some() {
             self.first_commit_after_start = Some(at);
         }
     }

@@ -78,6 +78,7 @@ pub use unused::set_aside_unused;
 use crate::Connector;
 use pgfo_events::loss::Limit;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// The actions that are allowed on data that cannot simply follow the primary, and what is kept of that data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -127,6 +128,8 @@ pub struct Job {
     /// The control socket of the daemon that records the loss, or `None` in a dry run.
     pub daemon: Option<PathBuf>,
     pub allowed: Allowed,
+    /// A start of PostgreSQL within this time before the last diverged commit may have been manual (R4).
+    pub start_margin: Duration,
     /// The major version that an upgrade has replaced, and whose files it has not removed yet.
     pub replaced_major: Option<u32>,
 }

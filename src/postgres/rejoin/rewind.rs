@@ -4,7 +4,6 @@ use super::Job;
 use super::coverage::RewindProof;
 use super::error::{RejoinError, at};
 use super::histories::{Stretch, file_name, parse_name};
-use super::loss::CHECKPOINT_BYTES_MAX;
 use super::mounts::LOST_AND_FOUND;
 use super::own::Own;
 use super::plan::begins_at;
@@ -173,6 +172,9 @@ fn lacking(said: &str) -> Option<&str> {
     let file = rest.split('"').next()?.rsplit('/').next()?;
     (file.len() == 24 && file.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(file)
 }
+
+/// An upper bound on the size of a checkpoint record.
+const CHECKPOINT_BYTES_MAX: u64 = 256;
 
 /// Returns the redo position of a checkpoint.
 pub(super) fn redo_of(

@@ -25,7 +25,7 @@ impl MemberView {
             && self.leases()
             && (self.lease_is_valid() || self.is_resumption(&record.event))
         {
-            let from = WallNanos(until.0.saturating_sub_unsigned(self.elected_margin().0));
+            let from = WallNanos(until.0.saturating_sub_unsigned(self.settings.elected_margin().0));
             let stalled = Interval { from, to: record.wall };
             self.disturbances.frozen_host = Some(FrozenHost { stalled, gap: None });
         }
@@ -40,7 +40,8 @@ impl MemberView {
     /// last one came between the end of the lease and that time.
     pub(in crate::view) fn was_written_on_waking(&self, commits: Interval) -> Option<bool> {
         let stalled = self.disturbances.frozen_host?.stalled;
-        let leased_until = WallNanos(stalled.from.0.saturating_add_unsigned(self.elected_margin().0));
+        let leased_until =
+            WallNanos(stalled.from.0.saturating_add_unsigned(self.settings.elected_margin().0));
         let waking = WallNanos(stalled.to.0.saturating_sub_unsigned(WAKING_MAX.0));
         if commits.to <= leased_until || commits.to.0 > stalled.to.0.saturating_add_unsigned(WAKING_MAX.0) {
             return None;
