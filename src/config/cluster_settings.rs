@@ -151,7 +151,10 @@ impl Config {
             if !refused.is_empty() {
                 unapplied.push(ConfigFault::new(
                     format!("it does not apply {}, because it accepts no commands from other members", names(&refused)),
-                    "set `accept_changes = true` in the section [config] of its pgfo.toml, and run `pgfo reload` there",
+                    format!(
+                        "set `accept_changes = true` in the section [config] of its pgfo.toml, and run `pgfo reload --on {}` there",
+                        self.node.name
+                    ),
                 ));
             }
             if settings.is_empty() {

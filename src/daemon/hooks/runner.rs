@@ -235,7 +235,9 @@ impl Runner {
         let OperateHook { hook, action, force } = call;
         let (path, key) = (hook.path(), hook.key());
         let not_set = || {
-            let remedy = "add the key to the member's pgfo.toml, and run `pgfo reload` there";
+            let member = &self.config.borrow().node.name;
+            let remedy =
+                format!("add the key to the member's pgfo.toml, and run `pgfo reload --on {member}` there");
             ControlError::new("no-such-hook", format!("{path} is not set"), remedy)
         };
         if !self.config.borrow().hooks.commands.contains_key(&hook) {
