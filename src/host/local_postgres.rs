@@ -7,7 +7,6 @@ use pgfo_config::{Config, Keep, Postgres, RejoinMode};
 use pgfo_postgres::rejoin::{Allowed, Job};
 use pgfo_postgres::{ConnInfo, Connector, Environment};
 use pgfo_postgres::{PgCtl, PgCtlCommands};
-use std::time::Duration;
 
 /// Returns the configured commands to start, stop and reload PostgreSQL.
 pub fn control(postgres: &pgfo_config::Postgres) -> anyhow::Result<PgCtl> {
@@ -62,7 +61,7 @@ pub fn job(config: &Config, postgres: &Postgres, primary: &str, rebuild: bool) -
             keep_copy: config.rejoin.keep == Keep::Copy,
             ..Allowed::default()
         },
-        start_margin: Duration::from_nanos(config.settings().start_margin().0),
+        start_margin: config.settings().start_margin(),
         replaced_major: upgrade
             .filter(|it| matches!(it.phase, Phase::Open | Phase::Complete))
             .map(|it| it.old.major),

@@ -118,7 +118,7 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
                 }
                 HistoryCheck::CommittedAfterStart | HistoryCheck::FirstCommitAfterStart(_) => (
                     Level::Info,
-                    "has diverged commits that follow a start of PostgreSQL as a primary".to_owned(),
+                    "has diverged commits that may follow a start of PostgreSQL as a primary".to_owned(),
                 ),
                 HistoryCheck::Reached(mark) => (
                     Level::Info,

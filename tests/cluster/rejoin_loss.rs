@@ -7,6 +7,7 @@ use pgfo_lab::testbed::{Cluster, Node, StopMode};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::PathBuf;
+use std::time::UNIX_EPOCH;
 use support::{finish, healthy, wait_followed, within};
 
 fn await_status(cluster: &Cluster, node: &Node, what: &str, good: impl Fn(&Value) -> bool) -> Value {
@@ -109,9 +110,37 @@ fn commits_after_a_clean_stop_without_a_daemon_are_protected_too() {
     });
 }
 
-/// The standby has also received commits of the manually started instance, and a later checkpoint.
 #[test]
 fn a_manual_start_before_the_fork_point_protects_the_commits_after_it() {
+    // After a power cut, a recycled file can have its former time.
+    start_before_the_fork(|file| {
+        fs::File::options().write(true).open(file).unwrap().set_modified(UNIX_EPOCH).unwrap();
+    });
+}
+
+#[test]
+fn a_manual_start_whose_wal_was_removed_protects_the_commits_after_it() {
+    start_before_the_fork(|file| fs::remove_file(file).unwrap());
+}
+
+/// No client commits between the restart and the fork point, so only pgfo's own commit dates the restart.
+#[test]
+fn an_earlier_restart_of_an_idle_primary_does_not_prevent_the_rewind() {
+    let builder = support::quick_cluster().data(2).witness(1);
+    let cluster = healthy(builder.toml("[rejoin]\nmode = \"rewind\"\n"));
+    let old = cluster.node("node1");
+    support::expect(old, "restart", 0);
+    cluster.wait_healthy(within(30)).unwrap();
+    let margin = "SELECT pg_sleep_until(pg_postmaster_start_time() + interval '8 s')";
+    old.query(margin).unwrap();
+    let mark = old.log_mark();
+    past_the_fork(&cluster, "CREATE TABLE lost AS SELECT 1");
+    support::await_said(&cluster, old, mark, "node1 rejoined and is streaming");
+    finish(&cluster);
+}
+
+/// The standby receives commits of the manually started instance, and a later checkpoint. `change` gets the WAL file that has the checkpoint of the start.
+fn start_before_the_fork(change: fn(PathBuf)) {
     let builder = support::quick_cluster().data(2).witness(1);
     let cluster = healthy(builder.toml("[rejoin]\nmode = \"rewind\"\n"));
     let (old, standby) = (cluster.node("node1"), cluster.node("node2"));
@@ -119,6 +148,7 @@ fn a_manual_start_before_the_fork_point_protects_the_commits_after_it() {
     cluster.nodes().iter().for_each(|node| node.kill_daemon().unwrap());
     old.kill_node().unwrap();
     old.start_postgres().unwrap();
+    let file = old.query_one("SELECT redo_wal_file FROM pg_control_checkpoint()").unwrap();
     old.query("CREATE TABLE orders (id int); SELECT pg_switch_wal(); CHECKPOINT").unwrap();
     standby.query("SELECT pg_reload_conf()").unwrap();
     support::wait_received(&cluster, old, standby);
@@ -127,6 +157,7 @@ fn a_manual_start_before_the_fork_point_protects_the_commits_after_it() {
     cluster.wait_streaming(old, 0, within(10)).unwrap();
     old.query("INSERT INTO orders VALUES (1)").unwrap();
     old.kill_node().unwrap();
+    change(old.data_directory().unwrap().join("pg_wal").join(file));
 
     standby.start_daemon().unwrap();
     cluster.node("witness1").start_daemon().unwrap();

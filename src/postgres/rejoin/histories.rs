@@ -4,10 +4,7 @@
 use crate::parse_history;
 pub(super) use crate::segment_name as file_name;
 use pgfo_events::{Lsn, Timeline};
-use pgfo_system::os::if_there;
-use std::io;
 use std::path::Path;
-use std::time::SystemTime;
 
 /// A timeline, and the position at which it branched from its parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -88,25 +85,6 @@ impl Stretch {
         let to = Lsn(gap * segment_bytes);
         let rest = (to > self.from).then_some(Self { to, ..*self });
         (rest, Some(name(gap)))
-    }
-
-    /// Returns the end of the range whose files are all there and were written to since a time.
-    pub(super) fn written_since(
-        &self,
-        wal: &Path,
-        segment_bytes: u64,
-        since: SystemTime,
-    ) -> io::Result<Option<Self>> {
-        let mut from = self.to;
-        while from > self.from {
-            let begin = Lsn((from.0 - 1) / segment_bytes * segment_bytes);
-            let file = wal.join(file_name(self.timeline, begin, segment_bytes));
-            match if_there(file.metadata())? {
-                Some(metadata) if metadata.modified()? >= since => from = begin.max(self.from),
-                _ => break,
-            }
-        }
-        Ok((from < self.to).then_some(Self { from, ..*self }))
     }
 
     /// Returns the `pg_waldump` arguments for reading this range. The files are named explicitly because `pg_waldump` otherwise

@@ -1,7 +1,7 @@
 //! Determines the lost transactions and rows after the fork point, by reading the WAL with `pg_waldump`. A row counts only if
 //! its transaction committed in that WAL.
 
-use super::error::{RejoinError, at};
+use super::error::RejoinError;
 use super::histories::{Stretch, file_name};
 use super::tools::{STALL, Tools, last_words};
 use crate::CommandEnd;
@@ -12,7 +12,6 @@ use pgfo_replay::Nanos;
 use pgfo_replay::WallNanos;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::time::{Duration, UNIX_EPOCH};
 
 /// Relations with a lower file number belong to PostgreSQL itself.
 const OWN_BELOW: u32 = 16_384;
@@ -105,31 +104,42 @@ impl Reading {
     }
 
     /// The next primary may have received WAL from an instance that was started manually, so that the start precedes the fork point. This
-    /// looks for such a start in the part of `common` that was written within `margin` of the last commit.
+    /// looks for such a start in the end of `common`, back to a commit that precedes the last one by more than `margin`.
     pub(super) fn find_earlier_start(
         &mut self,
         tools: &Tools,
         wal: &Path,
         common: Stretch,
         segment_bytes: u64,
-        margin: Duration,
+        margin: Nanos,
     ) -> Result<(), RejoinError> {
-        let Some((first, last)) = self.commit_times.filter(|_| self.first_commit_after_start.is_none())
-        else {
+        let (Some((first, last)), None) = (self.commit_times, self.first_commit_after_start) else {
             return Ok(());
         };
-        let since = UNIX_EPOCH + Duration::from_nanos(last.0.unsigned_abs()).saturating_sub(margin);
-        let recent = common.written_since(wal, segment_bytes, since).map_err(at("could not read", wal))?;
-        let Some(recent) = recent else { return Ok(()) };
-        let mut earlier = Self::default();
-        earlier.dump(tools, Some("XLOG"), recent.dump_arguments(wal, segment_bytes))?;
-        let Some(from) = earlier.started_at else { return Ok(()) };
-        earlier.dump(
-            tools,
-            Some("Transaction"),
-            Stretch { from, ..recent }.dump_arguments(wal, segment_bytes),
-        )?;
-        self.first_commit_after_start = earlier.first_commit_after_start.or(Some(first));
+        let since = WallNanos(last.0.saturating_sub_unsigned(margin.0));
+        // Without their messages, pgfo's own commits count too. They date a start on an idle cluster.
+        let read = |manager, from, to, mut reading: Self| {
+            if from < to {
+                let range = Stretch { from, to, ..common }.dump_arguments(wal, segment_bytes);
+                reading.dump(tools, Some(manager), range)?;
+            }
+            Ok::<_, RejoinError>(reading)
+        };
+        let (mut from, mut earlier) = (common.to, Self::default());
+        while from > common.from && earlier.commit_times.is_none_or(|(oldest, _)| oldest >= since) {
+            let begin = common.from.max(Lsn((from.0 - 1) / segment_bytes * segment_bytes));
+            if !wal.join(file_name(common.timeline, begin, segment_bytes)).exists() {
+                // The removed WAL may have ended with a start.
+                earlier.started_at = Some(from);
+                break;
+            }
+            (earlier, from) = (read("Transaction", begin, from, earlier)?, begin);
+        }
+        let earlier = read("XLOG", from, common.to, earlier)?;
+        if let Some(start) = earlier.started_at {
+            let after = read("Transaction", start, common.to, earlier)?.first_commit_after_start;
+            self.first_commit_after_start = after.map_or(Some(first), |at| (at >= since).then_some(at));
+        }
         Ok(())
     }
 
@@ -262,7 +272,7 @@ impl Reading {
     /// Records that a client may rely on all WAL read so far. A time that cannot be parsed counts as later than any election.
     fn acknowledged(&mut self, time: &str) {
         let time = humantime::parse_rfc3339_weak(time.trim().trim_end_matches(" UTC")).ok();
-        let nanos = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        let nanos = time.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
         let at = WallNanos(nanos.and_then(|nanos| i64::try_from(nanos.as_nanos()).ok()).unwrap_or(i64::MAX));
         let (first, last) = self.commit_times.unwrap_or((at, at));
         // A backend reads the clock before it writes its record, so the times are not in order, and one may split the gap.

@@ -77,8 +77,8 @@ pub use unused::set_aside_unused;
 
 use crate::Connector;
 use pgfo_events::loss::Limit;
+use pgfo_replay::Nanos;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 /// The actions that are allowed on data that cannot simply follow the primary, and what is kept of that data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -129,7 +129,7 @@ pub struct Job {
     pub daemon: Option<PathBuf>,
     pub allowed: Allowed,
     /// A start of PostgreSQL within this time before the last diverged commit may have been manual (R4).
-    pub start_margin: Duration,
+    pub start_margin: Nanos,
     /// The major version that an upgrade has replaced, and whose files it has not removed yet.
     pub replaced_major: Option<u32>,
 }
