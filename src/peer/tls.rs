@@ -103,6 +103,13 @@ fn label(name: &str) -> Result<String, TlsFileError> {
     }
 }
 
+impl TlsPaths {
+    fn read(&self) -> Result<[Vec<u8>; 3], TlsFileError> {
+        let contents = [read(&self.ca)?, read(&self.certificate)?, read(&self.key)?];
+        check_key_mode(&self.key).map(|()| contents)
+    }
+}
+
 /// Certificates and key, loaded and checked; cheap to clone.
 #[derive(Clone, derive_more::Debug)]
 #[debug("TlsMaterial(expires at {expires_unix_s:?})")]
@@ -115,15 +122,20 @@ pub struct TlsMaterial {
     is_trusted: bool,
     is_replacing_authority: bool,
     digest: Fingerprint,
+    /// The digests of all three files.
+    files: [Fingerprint; 3],
 }
 
 impl TlsMaterial {
     /// Loads the files, and checks that they belong together and name `member` of `cluster`. An expired certificate is loaded;
     /// peers then refuse it and report why.
     pub fn load(paths: &TlsPaths, member: &str, cluster: &str) -> Result<Self, TlsFileError> {
-        let (ca, certificate, key) = (read(&paths.ca)?, read(&paths.certificate)?, read(&paths.key)?);
-        check_key_mode(&paths.key)?;
-        Self::of_pem(paths, [&ca, &certificate, &key], member, cluster)
+        Self::of_pem(paths, paths.read()?.each_ref().map(Vec::as_slice), member, cluster)
+    }
+
+    /// Returns whether the files still have the contents that were loaded. That is much cheaper than checking their keys again.
+    pub fn is_saved_in(&self, paths: &TlsPaths) -> Result<bool, TlsFileError> {
+        Ok(paths.read()?.map(|contents| Fingerprint::of(&contents)) == self.files)
     }
 
     /// Like [`Self::load`], for the contents that the files in `paths` would have.
@@ -133,6 +145,7 @@ impl TlsMaterial {
         member: &str,
         cluster: &str,
     ) -> Result<Self, TlsFileError> {
+        let files = [ca, certificate, key].map(Fingerprint::of);
         let mut roots = RootCertStore::empty();
         let mut authorities = Vec::new();
         for root in certificates(&paths.ca, ca)? {
@@ -193,6 +206,7 @@ impl TlsMaterial {
             is_trusted,
             is_replacing_authority: ca.starts_with(REPLACEMENT_MARK.as_bytes()),
             digest: Fingerprint::of(&[ca, certificate].concat()),
+            files,
         })
     }
 

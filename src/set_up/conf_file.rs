@@ -75,6 +75,10 @@ fn is_include(name: &str) -> bool {
 
 /// Returns the lower-case name and the unquoted value of a line, unless it is empty or a comment.
 pub fn parse(line: &[u8]) -> Option<(String, String)> {
+    // Nearly all of postgresql.conf is comments, and a daemon reads it repeatedly.
+    if line.trim_ascii_start().starts_with(b"#") {
+        return None;
+    }
     let line = raw_text::decode(line);
     let line = line.trim();
     let (name, rest) = line.split_at(line.find(|c| !is_name_character(c))?);

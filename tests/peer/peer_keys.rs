@@ -87,3 +87,15 @@ fn a_renewal_that_was_interrupted_between_its_files_still_loads() {
         assert_eq!(loaded.key(), show(&paths.certificate).unwrap().key);
     }
 }
+
+#[test]
+fn a_change_of_any_loaded_file_is_noticed() {
+    let papers = Papers::new();
+    let paths = papers.paths(B);
+    for path in [&paths.ca, &paths.certificate, &paths.key] {
+        let loaded = TlsMaterial::load(&paths, "b", "main").unwrap();
+        assert!(loaded.is_saved_in(&paths).unwrap());
+        std::fs::write(path, std::fs::read_to_string(path).unwrap() + "\n").unwrap();
+        assert!(!loaded.is_saved_in(&paths).unwrap(), "{}", path.display());
+    }
+}

@@ -73,6 +73,9 @@ fn renewed_certificate(config: &Config, peers: &Peers) -> anyhow::Result<Option<
     let (Some(tls), Some(in_use)) = (config.tls.clone(), peers.tls()) else { return Ok(None) };
     let (paths, name) =
         (TlsPaths { ca: tls.ca, certificate: tls.certificate, key: tls.key }, &config.node.name);
+    if in_use.is_saved_in(&paths)? {
+        return Ok(None);
+    }
     let saved = TlsMaterial::load(&paths, name, &config.cluster.name)?;
     if saved.digest() == in_use.digest() {
         return Ok(None);
