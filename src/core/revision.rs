@@ -109,4 +109,6 @@ changes! {
     PreVoteOutlastsEarlyTimer = 20,
     /// E12, E3, R6: a replaced primary starts, follows and rejoins without the waits that protect other cases.
     ReplacedPrimaryReturnsAtOnce = 20,
+    /// R4: a member remembers how far its WAL had got while an elected primary wrote it.
+    ElectedPositionIsRemembered = 20,
 }

@@ -130,7 +130,7 @@ impl Settings {
         self.lease_duration.max(self.unflushed_max())
     }
 
-    /// R4: returns the largest margin after a member's last heartbeat. It does not explain a start of PostgreSQL.
+    /// R4: returns the largest margin after a member's last heartbeat, within which a manual start could pass for elected.
     pub fn start_margin(&self) -> Nanos {
         Nanos(self.elected_margin().0 + self.unflushed_max().0)
     }

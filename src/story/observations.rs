@@ -116,7 +116,7 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
                 HistoryCheck::NoDifference { term } => {
                     (Level::Info, format!("shows no difference from that of the primary of term {}", term.0))
                 }
-                HistoryCheck::CommittedAfterStart | HistoryCheck::FirstCommitAfterStart(_) => (
+                HistoryCheck::CommittedAfterStart | HistoryCheck::CommittedAfterStartAt(_) => (
                     Level::Info,
                     "has diverged commits that may follow a start of PostgreSQL as a primary".to_owned(),
                 ),

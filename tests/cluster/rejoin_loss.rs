@@ -123,16 +123,14 @@ fn a_manual_start_whose_wal_was_removed_protects_the_commits_after_it() {
     start_before_the_fork(|file| fs::remove_file(file).unwrap());
 }
 
-/// No client commits between the restart and the fork point, so only pgfo's own commit dates the restart.
+/// The restart lies within the margin, but the daemon has seen it.
 #[test]
-fn an_earlier_restart_of_an_idle_primary_does_not_prevent_the_rewind() {
+fn a_restart_under_the_lease_does_not_prevent_the_rewind() {
     let builder = support::quick_cluster().data(2).witness(1);
     let cluster = healthy(builder.toml("[rejoin]\nmode = \"rewind\"\n"));
     let old = cluster.node("node1");
     support::expect(old, "restart", 0);
     cluster.wait_healthy(within(30)).unwrap();
-    let margin = "SELECT pg_sleep_until(pg_postmaster_start_time() + interval '8 s')";
-    old.query(margin).unwrap();
     let mark = old.log_mark();
     past_the_fork(&cluster, "CREATE TABLE lost AS SELECT 1");
     support::await_said(&cluster, old, mark, "node1 rejoined and is streaming");

@@ -122,7 +122,8 @@ fn each_recorded_log_is_listed_and_explained_as_before() {
 }
 
 /// These facts change with nearly every heartbeat.
-const ROUTINE: [&str; 9] = [
+const ROUTINE: [&str; 10] = [
+    "elected_lsn",
     "elected_until",
     "lease",
     "peers",

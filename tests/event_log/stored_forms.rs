@@ -176,8 +176,8 @@ fn the_mark_of_a_timeline_keeps_its_stored_forms() {
     let mark = pgfo_events::TimelineMark { timeline: Timeline(3), begin: Lsn(96), checksum: 17 };
     assert_eq!(bincode::options().serialize(&HistoryCheck::Reached(mark)).unwrap(), [5, 3, 96, 17]);
     assert_eq!(bincode::options().serialize(&HistoryCheck::CommittedAfterStart).unwrap(), [6]);
-    let first = HistoryCheck::FirstCommitAfterStart(pgfo_replay::WallNanos(9));
-    assert_eq!(bincode::options().serialize(&first).unwrap(), [8, 18]);
+    let start = HistoryCheck::CommittedAfterStartAt(Lsn(9));
+    assert_eq!(bincode::options().serialize(&start).unwrap(), [8, 9]);
     assert_eq!(
         bincode::options().serialize(&HistoryCheck::NoDifference { term: pgfo_events::Term(2) }).unwrap(),
         [7, 2]

@@ -120,20 +120,20 @@ fn a_winners_report_of_its_timeline_explains_no_commit_after_a_manual_start() {
     b.hear_again(A, |it| it.extensions.opened_timelines = vec![opened]);
     b.see(Observation::HistoryChecked(HistoryCheck::Reached(mark)));
     assert_eq!(protection(&mut b, found), None);
-    b.see(Observation::HistoryChecked(HistoryCheck::FirstCommitAfterStart(WallNanos(0))));
+    b.see(Observation::HistoryChecked(HistoryCheck::CommittedAfterStartAt(Lsn(0))));
     assert_eq!(protection(&mut b, found), Some(Protection::UnelectedTimeline(mark.timeline)));
 }
 
 #[test]
-fn a_lease_explains_a_restart_before_its_last_heartbeat_and_none_within_the_margin_after_it() {
+fn a_lease_explains_only_a_start_before_the_position_that_it_has_seen() {
+    let seen = leads().view.answer().and_then(Answer::lsn).unwrap();
     let unelected = Some(Protection::UnelectedCommits);
-    for (after, expected) in [(-4 * SECOND, None), (SECOND / 10, unelected), (2 * SECOND, unelected)] {
+    for (start, expected) in [(Lsn(seen.0 - 1), None), (seen, unelected), (Lsn(seen.0 + 1), unelected)] {
         let mut a = leads();
-        let at = WallNanos(small(&a).commit_times.unwrap().1.0 + after);
-        let found = Divergence { commit_times: Some((at, at)), ..small(&a) };
-        assert_eq!(protection(&mut a, found), None, "{after}, without a start");
-        a.see(Observation::HistoryChecked(HistoryCheck::FirstCommitAfterStart(at)));
-        assert_eq!(protection(&mut a, found), expected, "{after}");
+        let found = small(&a);
+        assert_eq!(protection(&mut a, found), None, "without a start");
+        a.see(Observation::HistoryChecked(HistoryCheck::CommittedAfterStartAt(start)));
+        assert_eq!(protection(&mut a, found), expected, "{start}");
     }
 }
 

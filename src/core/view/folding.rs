@@ -235,19 +235,17 @@ impl MemberView {
             HistoryCheck::WalRemoved { replayed } => Transition::WalRemoved { after: *replayed },
             HistoryCheck::Forked(fork) => Transition::ForkRead(*fork),
             HistoryCheck::Reached(mark) => return self.see_mark(*mark),
-            HistoryCheck::CommittedAfterStart | HistoryCheck::FirstCommitAfterStart(_)
+            HistoryCheck::CommittedAfterStart | HistoryCheck::CommittedAfterStartAt(_)
                 if self.is_on_reported_timeline() =>
             {
                 Transition::Strayed
             }
-            HistoryCheck::FirstCommitAfterStart(at) if !self.was_certainly_elected(*at) => {
-                Transition::Strayed
-            }
+            HistoryCheck::CommittedAfterStartAt(at) if !self.explains_start(*at) => Transition::Strayed,
             HistoryCheck::Replaced
             | HistoryCheck::Matches { .. }
             | HistoryCheck::NoDifference { .. }
             | HistoryCheck::CommittedAfterStart
-            | HistoryCheck::FirstCommitAfterStart(_) => {
+            | HistoryCheck::CommittedAfterStartAt(_) => {
                 return;
             }
         };

@@ -23,6 +23,8 @@ pub struct LocalData {
     pub left_at: Option<Lsn>,
     /// The latest commit timestamp that an elected primary can have written into the local WAL (R4).
     pub elected_until: Option<WallNanos>,
+    /// The local WAL position that was last seen while an elected primary certainly wrote that WAL (R4).
+    pub elected_lsn: Option<Lsn>,
     /// The replay of the local standby, while it has received WAL that it has not replayed (E5).
     pub backlog: Option<Backlog>,
     pub claim: Claim,

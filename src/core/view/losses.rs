@@ -3,12 +3,12 @@
 //! Members merge their lists entry by entry. The merge does not depend on the order of messages, so the list needs no leader.
 
 use super::MemberView;
-use crate::{BootNanos, Plant, planted};
+use crate::{BootNanos, Change, Plant, planted};
 use pgfo_events::loss::{
     Count, DiscardVerdict, Divergence, Interval, LOSSES_MAX, Limit, LostCommits, Protection, UNKNOWN_FORK,
 };
 use pgfo_events::{
-    Announcement, Decision, Event, Lineage, Lsn, Message, Observation, OperatorRequest, Record,
+    Announcement, Answer, Decision, Event, Lineage, Lsn, Message, Observation, OperatorRequest, Record,
 };
 use pgfo_replay::{Nanos, WallNanos};
 
@@ -110,8 +110,8 @@ impl MemberView {
     /// Folds a record before the rest of the view does.
     pub(super) fn fold_losses(&mut self, record: &Record) {
         if self.fold_received_wal(&record.event) {
-            self.data.elected_until =
-                self.data.elected_until.max(Some(later(record.wall, self.settings.unflushed_max())));
+            let until = later(record.wall, self.settings.unflushed_max());
+            self.confirm_elected(self.data.elected_until.map_or(until, |before| before.max(until)));
         }
         match &record.event {
             Event::Observed(Observation::HeartbeatDue { .. }) => self.extend_elected(record.wall),
@@ -119,7 +119,7 @@ impl MemberView {
                 if matches!(event, Event::Decided(Decision::ElectionWon { .. }))
                     || self.is_resumption(event) =>
             {
-                self.data.elected_until = Some(later(record.wall, self.settings.elected_margin()));
+                self.confirm_elected(later(record.wall, self.settings.elected_margin()));
             }
             // The fence is complete (L8). A lease that ended before this process started leaves a gap that it did not observe.
             Event::Decided(Decision::LeaseReleased { term, .. }) => {
@@ -189,16 +189,24 @@ impl MemberView {
                 && self.lineage() == self.announced().map(|winner| winner.lineage)
         };
         if self.lease_is_valid() || self.hands_off() {
-            self.data.elected_until = Some(later(now, self.settings.elected_margin()));
+            self.confirm_elected(later(now, self.settings.elected_margin()));
         } else if streams() {
             let unseen = Nanos(STREAMING_HEARTBEATS * self.settings.heartbeat_interval.0);
-            self.data.elected_until = Some(later(now, unseen.max(self.settings.unflushed_max())));
+            self.confirm_elected(later(now, unseen.max(self.settings.unflushed_max())));
+        }
+    }
+
+    /// Records that an elected primary has written all local WAL so far, and may commit until a time.
+    fn confirm_elected(&mut self, until: WallNanos) {
+        self.data.elected_until = Some(until);
+        if self.revision.applies(Change::ElectedPositionIsRemembered) {
+            self.data.elected_lsn = self.answer().and_then(Answer::lsn).or(self.data.elected_lsn);
         }
     }
 
     /// R4: the margins explain the commits of a postmaster that was already running, but no start, which may have been manual.
-    pub(super) fn was_certainly_elected(&self, at: WallNanos) -> bool {
-        self.data.elected_until.is_some_and(|until| later(at, self.settings.start_margin()) <= until)
+    pub(super) fn explains_start(&self, checkpoint: Lsn) -> bool {
+        self.data.elected_lsn.is_some_and(|seen| checkpoint < seen)
     }
 
     /// The old primary may never return to have its WAL read. Its last reported position is a lower bound for the loss.

@@ -123,6 +123,7 @@ layout! {
         unidentified_in?: Option<Term>,
         confirmed_gone?: Option<Term>,
         unsent?: Vec<Unsent>,
+        elected_lsn?: Option<Lsn>,
     }
     is MemberView = (MemberView {
         settings, process, now, started_at, flushed, revision, local, peers, adoption, reach, elections, disturbances,
@@ -136,7 +137,7 @@ layout! {
         pauses: Pauses { paused, pause_confirmed, resumed, planned_pause, planned_at, is_for_restart: is_paused_for_restart },
         instance: LocalInstance { answered_at, last_answer, unserved, unidentified, shown_at, unit, start_trouble, outage },
         data: LocalData {
-            state, attached, streamed_until_frozen, just_frozen, left_at, elected_until, backlog, claim, missing_slots,
+            state, attached, streamed_until_frozen, just_frozen, left_at, elected_until, elected_lsn, backlog, claim, missing_slots,
             verdict: data_verdict,
         },
     })

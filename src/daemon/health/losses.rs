@@ -6,8 +6,7 @@ use pgfo_api::status::{HealthFault, LossSeen};
 use pgfo_core::MemberView;
 use pgfo_events::loss::{Count, Divergence, Interval, Limit, LostCommits};
 use pgfo_events::rejoin::RunId;
-use pgfo_events::{Decision, Event, HistoryCheck, Observation};
-use pgfo_replay::WallNanos;
+use pgfo_events::{Decision, Event, HistoryCheck, Lsn, Observation};
 use pgfo_story::lost_commits;
 use pgfo_system::control::ControlError;
 use pgfo_system::runbook::Heading;
@@ -23,13 +22,13 @@ pub(crate) async fn judge(
     found: Divergence,
     limit: Option<Limit>,
     gap: Option<Interval>,
-    first_commit_after_start: Option<WallNanos>,
+    start: Option<Lsn>,
     mut records: RecordStream,
     daemon: &Observer,
 ) -> Result<Value, ControlError> {
     let run = RunId(rand::random());
-    if let Some(at) = first_commit_after_start {
-        daemon.report(Observation::HistoryChecked(HistoryCheck::FirstCommitAfterStart(at))).await;
+    if let Some(at) = start {
+        daemon.report(Observation::HistoryChecked(HistoryCheck::CommittedAfterStartAt(at))).await;
     }
     if let Some(gap) = gap {
         daemon.report(Observation::CommitGapMeasured(gap)).await;

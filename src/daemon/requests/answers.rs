@@ -173,22 +173,11 @@ pub(crate) async fn answer(
                     end(reply, Ok(serde_json::Value::Null));
                 });
             }
-            Request::Divergence { found, limit, gap, first_commit_after_start } => {
+            Request::Divergence { found, limit, gap, start } => {
                 let (around, daemon) = (around.clone(), daemon.clone());
                 // The verdict waits for a flush of the event log.
                 actix::spawn(async move {
-                    end(
-                        reply,
-                        losses::judge(
-                            found,
-                            limit,
-                            gap,
-                            first_commit_after_start,
-                            around.api.records(),
-                            &daemon,
-                        )
-                        .await,
-                    )
+                    end(reply, losses::judge(found, limit, gap, start, around.api.records(), &daemon).await)
                 });
             }
             Request::Call { member, name, body, timeout_ms } => {

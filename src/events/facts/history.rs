@@ -54,12 +54,12 @@ pub enum HistoryCheck {
     Forked(HistoryFork),
     /// The WAL of the current timeline begins with this record (R4).
     Reached(TimelineMark),
-    /// Like [`Self::FirstCommitAfterStart`] without its time, in the logs of revision 19.
+    /// Like [`Self::CommittedAfterStartAt`] without its position, in the logs of revision 19.
     CommittedAfterStart,
     /// A comparison with the primary of this term has found no difference, but does not prove the timeline history (E3).
     NoDifference { term: Term },
-    /// The time of the first commit in the diverged WAL after the last start of PostgreSQL as a primary (R4).
-    FirstCommitAfterStart(WallNanos),
+    /// Diverged commits follow a start of PostgreSQL as a primary at this position, or WAL that was removed up to it (R4).
+    CommittedAfterStartAt(Lsn),
 }
 
 /// The entry of a standby's history file for an earlier timeline (E16).

@@ -51,7 +51,7 @@ pub(super) fn measure(
     let (wal, segment_bytes) = (job.data_dir.join("pg_wal"), own.control.segment_bytes);
     let mut reading = Reading::of(tools, &wal, &stretches, segment_bytes)?;
     let forked =
-        stretches.first().and_then(|first| own.history.iter().find(|it| it.timeline == first.timeline));
+        stretches.first().and_then(|first| own.history.iter().find(|line| line.timeline == first.timeline));
     if let Some(forked) = forked {
         let common = Stretch { timeline: forked.timeline, from: forked.begin, to: fork };
         reading.find_earlier_start(tools, &wal, common, segment_bytes, job.start_margin)?;
@@ -125,12 +125,8 @@ fn record(
             job.member
         ))
     };
-    let request = Request::Divergence {
-        found: *found,
-        limit,
-        gap: limit.and(reading.gap()),
-        first_commit_after_start: reading.first_commit_after_start,
-    };
+    let request =
+        Request::Divergence { found: *found, limit, gap: limit.and(reading.gap()), start: reading.start };
     let answer = Client::connect_with(socket, ANSWER_MAX).and_then(|mut client| client.call(&request));
     serde_json::from_value(answer.map_err(|why| unrecorded(why.to_string()))?)
         .map_err(|why| unrecorded(why.to_string()))

@@ -56,7 +56,8 @@ pub(super) struct Reading {
     /// The position of a shutdown checkpoint that no commit has followed yet. A start as a primary follows such a checkpoint, or writes
     /// one at the end of crash recovery.
     started_at: Option<Lsn>,
-    pub(super) first_commit_after_start: Option<WallNanos>,
+    /// The last such checkpoint that a commit has followed.
+    pub(super) start: Option<Lsn>,
     transactions: u64,
     first_commit: Option<String>,
     last_commit: Option<String>,
@@ -78,8 +79,9 @@ impl Reading {
             let (stretch, missing) = whole.in_files(segment_bytes, |name| wal.join(name).exists());
             reading.missing = reading.missing.or(missing);
             let Some(stretch) = stretch else { continue };
-            (reading.read_to, reading.switched) = (stretch.from, false);
-            reading.dump(tools, None, stretch.dump_arguments(wal, segment_bytes))?;
+            reading.read_to = stretch.from;
+            reading.switched = false;
+            reading.dump(tools, None, stretch, wal, segment_bytes)?;
             // `pg_waldump` also exits with 1 at a damaged record.
             let end = reading.read_to.0;
             let end = if reading.switched { end.next_multiple_of(segment_bytes) } else { end };
@@ -91,7 +93,18 @@ impl Reading {
     }
 
     /// Reads the records of one resource manager, or of all.
-    fn dump(&mut self, tools: &Tools, manager: Option<&str>, range: Vec<String>) -> Result<(), RejoinError> {
+    fn dump(
+        &mut self,
+        tools: &Tools,
+        manager: Option<&str>,
+        stretch: Stretch,
+        wal: &Path,
+        segment_bytes: u64,
+    ) -> Result<(), RejoinError> {
+        if stretch.from >= stretch.to {
+            return Ok(());
+        }
+        let range = stretch.dump_arguments(wal, segment_bytes);
         let filter = manager.into_iter().flat_map(|manager| ["--rmgr", manager]);
         let arguments = Vec::from_iter(filter.chain(range.iter().map(String::as_str)));
         let feed = &mut |bytes: &[u8]| self.feed(bytes);
@@ -113,32 +126,34 @@ impl Reading {
         segment_bytes: u64,
         margin: Nanos,
     ) -> Result<(), RejoinError> {
-        let (Some((first, last)), None) = (self.commit_times, self.first_commit_after_start) else {
-            return Ok(());
-        };
+        let (Some((_, last)), None) = (self.commit_times, self.start) else { return Ok(()) };
         let since = WallNanos(last.0.saturating_sub_unsigned(margin.0));
-        // Without their messages, pgfo's own commits count too. They date a start on an idle cluster.
-        let read = |manager, from, to, mut reading: Self| {
-            if from < to {
-                let range = Stretch { from, to, ..common }.dump_arguments(wal, segment_bytes);
-                reading.dump(tools, Some(manager), range)?;
-            }
-            Ok::<_, RejoinError>(reading)
+        // Without their messages, pgfo's own commits count too. They date the WAL of an idle cluster.
+        let has_old_commit = |range: Stretch| {
+            let mut commits = Self::default();
+            commits.dump(tools, Some("Transaction"), range, wal, segment_bytes)?;
+            Ok::<_, RejoinError>(commits.commit_times.is_some_and(|(first, _)| first < since))
         };
-        let (mut from, mut earlier) = (common.to, Self::default());
-        while from > common.from && earlier.commit_times.is_none_or(|(oldest, _)| oldest >= since) {
-            let begin = common.from.max(Lsn((from.0 - 1) / segment_bytes * segment_bytes));
+        let mut from = common.to;
+        let mut checkpoints = Self::default();
+        while from > common.from {
+            let to = from;
+            let begin = common.from.max(Lsn((to.0 - 1) / segment_bytes * segment_bytes));
             if !wal.join(file_name(common.timeline, begin, segment_bytes)).exists() {
                 // The removed WAL may have ended with a start.
-                earlier.started_at = Some(from);
+                checkpoints.started_at = Some(to);
                 break;
             }
-            (earlier, from) = (read("Transaction", begin, from, earlier)?, begin);
+            from = begin;
+            if has_old_commit(Stretch { from, to, ..common })? {
+                break;
+            }
         }
-        let earlier = read("XLOG", from, common.to, earlier)?;
-        if let Some(start) = earlier.started_at {
-            let after = read("Transaction", start, common.to, earlier)?.first_commit_after_start;
-            self.first_commit_after_start = after.map_or(Some(first), |at| (at >= since).then_some(at));
+        checkpoints.dump(tools, Some("XLOG"), Stretch { from, ..common }, wal, segment_bytes)?;
+        if let Some(start) = checkpoints.started_at
+            && !has_old_commit(Stretch { from: start, ..common })?
+        {
+            self.start = Some(start);
         }
         Ok(())
     }
@@ -282,9 +297,7 @@ impl Reading {
         self.gap = parts.chain(new).max_by_key(|gap| gap.length());
         self.commit_times = Some((first.min(at), last.max(at)));
         self.committed_bytes = self.bytes;
-        if self.started_at.take().is_some() {
-            self.first_commit_after_start = Some(at);
-        }
+        self.start = self.started_at.take().or(self.start);
     }
 
     /// Returns the loss, with the table names that are known. PostgreSQL's own tables are omitted.
@@ -388,21 +401,21 @@ mod tests {
     #[test]
     fn only_a_commit_after_a_shutdown_checkpoint_shows_a_start() {
         let mut reading = Reading::default();
-        for (manager, what, expected) in [
+        for (lsn, (manager, what, expected)) in (0..).zip([
             ("Transaction", "COMMIT 1970-01-01 00:00:01 UTC", None),
             ("XLOG", "CHECKPOINT_SHUTDOWN redo 0/10; tli 2", None),
-            ("Transaction", "COMMIT 1970-01-01 00:00:02 UTC", Some(2)),
-            ("Transaction", "COMMIT 1970-01-01 00:00:03 UTC", Some(2)),
-            ("XLOG", "CHECKPOINT_SHUTDOWN redo 0/10; tli 2", Some(2)),
+            ("Transaction", "COMMIT 1970-01-01 00:00:02 UTC", Some(1)),
+            ("Transaction", "COMMIT 1970-01-01 00:00:03 UTC", Some(1)),
+            ("XLOG", "CHECKPOINT_SHUTDOWN redo 0/10; tli 2", Some(1)),
             ("Transaction", "COMMIT 1970-01-01 00:00:04 UTC", Some(4)),
             ("XLOG", "CHECKPOINT_SHUTDOWN redo 0/10; tli 2", Some(4)),
             ("XLOG", "END_OF_RECOVERY tli 3; prev tli 2", Some(4)),
             ("Transaction", "COMMIT 1970-01-01 00:00:05 UTC", Some(4)),
-        ] {
+        ]) {
             reading.record(&format!(
-                "rmgr: {manager} len (rec/tot): 59/ 59, tx: 7, lsn: 0/10, prev 0/8, desc: {what}"
+                "rmgr: {manager} len (rec/tot): 59/ 59, tx: 7, lsn: 0/{lsn}, prev 0/0, desc: {what}"
             ));
-            assert_eq!(reading.first_commit_after_start.map(|at| at.0 / 1_000_000_000), expected, "{what}");
+            assert_eq!(reading.start, expected.map(Lsn), "{what}");
         }
     }
 

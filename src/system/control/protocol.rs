@@ -7,8 +7,8 @@
 
 use crate::control::command::{Adoption, Command};
 use pgfo_events::loss::{Divergence, Interval, Limit};
-use pgfo_events::{ClientAccess, RequestId, rejoin};
-use pgfo_replay::{Seq, WallNanos};
+use pgfo_events::{ClientAccess, Lsn, RequestId, rejoin};
+use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -43,9 +43,9 @@ pub enum Request {
         /// The longest interval between two commits.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         gap: Option<Interval>,
-        /// The time of the first commit after the last start of PostgreSQL as a primary.
+        /// The position of the last start of PostgreSQL as a primary that diverged commits follow.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        first_commit_after_start: Option<WallNanos>,
+        start: Option<Lsn>,
     },
     /// Returns the member list (M6).
     Members,
