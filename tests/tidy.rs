@@ -174,7 +174,7 @@ const HARD_FORMS: [HardForm; 7] = [
     ("an enum or a `Refusal` instead of a `String` as an error", 290, |line| {
         line.split_once("Result<").is_some_and(|(_, types)| types.contains(", String>"))
     }),
-    ("one statement each instead of an assignment to a tuple", 236, |line| {
+    ("one statement each instead of an assignment to a tuple", 235, |line| {
         let target = line.split_once(") =").filter(|(_, value)| !value.starts_with(['>', '=']));
         target.is_some_and(|(target, _)| target.starts_with('(') && target.contains(", "))
     }),

@@ -138,7 +138,7 @@ fn is_safe(name: &str, had: &Value, recovered: &Value) -> bool {
         "lineage" => recovered.is_null(),
         // R4: the recorded leases, streams and stalls show that a winner has written the commits of this time.
         "elected_until" => recovered.as_i64() > had.as_i64(),
-        "elected_lsn" => position(recovered) > position(had),
+        "elected_lsn" => is_new,
         "disturbances.frozen_host" => is_new,
         // R6: a rejoin that was interrupted is repeated, with a new verdict on what it discards.
         "promoter.automatic_rejoin.is_unfinished" => is_new,

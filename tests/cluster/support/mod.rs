@@ -117,7 +117,10 @@ pub(crate) fn wait_member(
 /// Waits until every standby that runs streams from `primary`, on its timeline.
 pub(crate) fn wait_followed(cluster: &Cluster, primary: &Node, standbys: &[&str], deadline: Deadline) {
     let timeline = primary.timeline().unwrap();
-    cluster.wait_streaming(primary, standbys.len(), deadline).unwrap();
+    // A count of 0 would forbid the stream of a former primary that has already returned.
+    if !standbys.is_empty() {
+        cluster.wait_streaming(primary, standbys.len(), deadline).unwrap();
+    }
     for name in standbys {
         let follows = cluster.wait_until(&format!("{name} to be on timeline {timeline}"), deadline, || {
             let found = cluster.node(name).timeline().map_err(|error| error.to_string())?;
