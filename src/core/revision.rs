@@ -111,4 +111,6 @@ changes! {
     ReplacedPrimaryReturnsAtOnce = 20,
     /// R4: a member remembers how far its WAL had got while an elected primary wrote it.
     ElectedPositionIsRemembered = 20,
+    /// R4: a pause explains commits only once the running daemon has had a lease.
+    OnlyWatchedPauseElects = 20,
 }

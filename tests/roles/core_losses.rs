@@ -138,6 +138,21 @@ fn a_lease_explains_only_a_start_before_the_position_that_it_has_seen() {
 }
 
 #[test]
+fn a_pause_explains_no_commit_after_a_reboot_without_a_lease() {
+    for (reboots, expected) in [(false, None), (true, Some(Protection::UnelectedCommits))] {
+        let (mut a, _) = crate::core_pause::paused();
+        let found = small(&a);
+        if reboots {
+            a.reboot();
+        }
+        a.now = a.now.plus_nanos(60 * member_support::SECOND);
+        a.flushed();
+        let now = WallNanos(i64::try_from(a.now.0).unwrap());
+        assert_eq!(protection(&mut a, Divergence { commit_times: Some((now, now)), ..found }), expected);
+    }
+}
+
+#[test]
 fn a_log_that_does_not_know_the_timeline_of_its_data_allows_nothing() {
     let mut b = Member::new(B, false);
     b.learn_that_a_is_primary();

@@ -21,7 +21,7 @@ fn planned(said: &[Decision]) -> Option<Arc<PlannedPause>> {
 }
 
 /// `A` has paused the cluster, and its guard stood down.
-fn paused() -> (Member, PauseId) {
+pub(crate) fn paused() -> (Member, PauseId) {
     let mut a = leads();
     let said = a.see(Observation::OperatorRequested(OperatorRequest::Pause(pause_request(3_600))));
     let pause = planned(&said).expect("it plans the pause").pause;

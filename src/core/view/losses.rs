@@ -123,8 +123,7 @@ impl MemberView {
             }
             // The fence is complete (L8). A lease that ended before this process started leaves a gap that it did not observe.
             Event::Decided(Decision::LeaseReleased { term, .. }) => {
-                let observed = self.leadership.lease.is_some_and(|lease| lease.until > self.started_at);
-                if self.leadership.tenure == Some(*term) && observed {
+                if self.leadership.tenure == Some(*term) && self.has_had_lease() {
                     self.data.elected_until = Some(record.wall);
                 }
             }
@@ -170,6 +169,11 @@ impl MemberView {
         }
     }
 
+    /// Returns whether a lease was valid while this process ran, and is not released.
+    fn has_had_lease(&self) -> bool {
+        self.leadership.lease.is_some_and(|lease| lease.until > self.started_at)
+    }
+
     /// Returns whether a lease was granted since the host booted, and is not released. It may have expired.
     fn has_lease_of_this_boot(&self) -> bool {
         self.leadership.lease.is_some_and(|lease| lease.until > BootNanos(0))
@@ -188,7 +192,9 @@ impl MemberView {
             self.answer().is_some_and(|answer| answer.streaming)
                 && self.lineage() == self.announced().map(|winner| winner.lineage)
         };
-        if self.lease_is_valid() || self.hands_off() {
+        // A pause outlasts a reboot, during which the others may have replaced this primary.
+        let is_known = self.has_had_lease() || !self.revision.applies(Change::OnlyWatchedPauseElects);
+        if self.lease_is_valid() || self.hands_off() && is_known {
             self.confirm_elected(later(now, self.settings.elected_margin()));
         } else if streams() {
             let unseen = Nanos(STREAMING_HEARTBEATS * self.settings.heartbeat_interval.0);
