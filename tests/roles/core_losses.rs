@@ -141,11 +141,11 @@ fn a_lease_explains_only_a_start_before_the_position_that_it_has_seen() {
 fn a_pause_explains_no_commit_after_a_reboot_without_a_lease() {
     for (reboots, expected) in [(false, None), (true, Some(Protection::UnelectedCommits))] {
         let (mut a, _) = crate::core_pause::paused();
-        let found = small(&a);
+        let (found, later) = (small(&a), a.now.plus_nanos(60 * member_support::SECOND));
         if reboots {
             a.reboot();
         }
-        a.now = a.now.plus_nanos(60 * member_support::SECOND);
+        a.now = later;
         a.flushed();
         let now = WallNanos(i64::try_from(a.now.0).unwrap());
         assert_eq!(protection(&mut a, Divergence { commit_times: Some((now, now)), ..found }), expected);
