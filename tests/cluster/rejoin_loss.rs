@@ -123,6 +123,16 @@ fn a_manual_start_whose_wal_was_removed_protects_the_commits_after_it() {
     start_before_the_fork(|file| fs::remove_file(file).unwrap());
 }
 
+#[test]
+fn a_manual_start_in_damaged_wal_protects_the_commits_after_it() {
+    start_before_the_fork(|file| {
+        let mut bytes = fs::read(&file).unwrap();
+        // Only the headers of the pages stay intact.
+        bytes.chunks_mut(8192).for_each(|page| page[64..].fill(0xFF));
+        fs::write(file, bytes).unwrap();
+    });
+}
+
 /// The restart lies within the margin, but the daemon has seen it.
 #[test]
 fn a_restart_under_the_lease_does_not_prevent_the_rewind() {

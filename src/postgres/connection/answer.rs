@@ -99,7 +99,7 @@ pub struct Answer {
     pub checkpoint_timeline: Timeline,
     /// In recovery, the timeline of the minimum recovery point: a tighter lower bound.
     pub recovery_end_timeline: Option<Timeline>,
-    /// On a primary, the end of the written WAL.
+    /// On a primary, the end of the flushed WAL.
     pub write_lsn: Option<Lsn>,
     /// In recovery, the end of the WAL that was received and flushed. After a restart the value is empty, or the start of the
     /// segment, until the WAL receiver has run (E4).

@@ -13,11 +13,11 @@ use tokio_postgres::types::{FromSql, PgLsn, Type};
 
 /// The full probe. Functions that raise an error on the wrong side of recovery are inside a CASE. A promotion during the query
 /// raises 55000, and the probe is then repeated once. A role without `pg_read_all_settings` gets NULLs. A primary does not read
-/// `pg_stat_activity`, which copies the state of every session.
+/// `pg_stat_activity`, which copies the state of every session. Its position is the flushed one, which a power cut cannot undo (R4).
 pub(crate) const PROBE: &str = "\
 SELECT s.system_identifier AS system_id, r.in_recovery, \
  CASE WHEN NOT r.in_recovery THEN pg_walfile_name(pg_current_wal_lsn()) END AS walfile, \
- CASE WHEN NOT r.in_recovery THEN pg_current_wal_lsn() END AS write_lsn, \
+ CASE WHEN NOT r.in_recovery THEN pg_current_wal_flush_lsn() END AS write_lsn, \
  CASE WHEN r.in_recovery THEN pg_last_wal_receive_lsn() END AS receive_lsn, \
  CASE WHEN r.in_recovery THEN pg_last_wal_replay_lsn() END AS replay_lsn, \
  CASE WHEN r.in_recovery THEN pg_is_wal_replay_paused() ELSE false END AS replay_paused, \

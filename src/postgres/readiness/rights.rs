@@ -38,7 +38,8 @@ pub(super) const QUERIES: &[Query] = &[
          current_user), '; ' ORDER BY name)) FROM (SELECT oid::regprocedure::text, 'EXECUTE ON FUNCTION' FROM pg_proc \
          WHERE pronamespace = 'pg_catalog'::regnamespace AND proname IN ('pg_control_system', 'pg_control_checkpoint', \
          'pg_control_recovery', 'pg_last_wal_receive_lsn', 'pg_last_wal_replay_lsn', 'pg_is_wal_replay_paused', \
-         'pg_get_wal_replay_pause_state', 'pg_walfile_name', 'pg_current_wal_lsn', 'pg_current_wal_insert_lsn', 'pg_backend_pid', \
+         'pg_get_wal_replay_pause_state', 'pg_walfile_name', 'pg_current_wal_lsn', 'pg_current_wal_flush_lsn', \
+         'pg_current_wal_insert_lsn', 'pg_backend_pid', \
          'pg_stat_get_wal_senders', 'pg_stat_get_wal_receiver', 'pg_stat_get_activity', 'pg_show_all_settings') \
          AND NOT has_function_privilege(oid, 'EXECUTE') UNION ALL SELECT name, 'SELECT ON' \
          FROM unnest(ARRAY['pg_settings', 'pg_stat_activity', 'pg_stat_wal_receiver']) name \

@@ -92,7 +92,7 @@ impl Reading {
         Ok(reading)
     }
 
-    /// Reads the records of one resource manager, or of all.
+    /// Reads the records of one resource manager, or of all. Returns whether all WAL of the stretch was readable.
     fn dump(
         &mut self,
         tools: &Tools,
@@ -100,9 +100,9 @@ impl Reading {
         stretch: Stretch,
         wal: &Path,
         segment_bytes: u64,
-    ) -> Result<(), RejoinError> {
+    ) -> Result<bool, RejoinError> {
         if stretch.from >= stretch.to {
-            return Ok(());
+            return Ok(true);
         }
         let range = stretch.dump_arguments(wal, segment_bytes);
         let filter = manager.into_iter().flat_map(|manager| ["--rmgr", manager]);
@@ -110,8 +110,8 @@ impl Reading {
         let feed = &mut |bytes: &[u8]| self.feed(bytes);
         let report = tools.run(STALL, "pg_waldump", &arguments, &[("TZ", "UTC")], feed, &mut |_| {});
         // `pg_waldump` exits with 1 at the end of the WAL, which is expected here.
-        if matches!(report.end, CommandEnd::Exited(0 | 1)) {
-            return Ok(());
+        if let CommandEnd::Exited(code @ (0 | 1)) = report.end {
+            return Ok(code == 0);
         }
         Err(RejoinError::Failed(format!("pg_waldump did not finish: {}", last_words(&report.output_tail))))
     }
@@ -149,7 +149,10 @@ impl Reading {
                 break;
             }
         }
-        checkpoints.dump(tools, Some("XLOG"), Stretch { from, ..common }, wal, segment_bytes)?;
+        if !checkpoints.dump(tools, Some("XLOG"), Stretch { from, ..common }, wal, segment_bytes)? {
+            // The damaged WAL may have ended with a start.
+            checkpoints.started_at = Some(common.to);
+        }
         if let Some(start) = checkpoints.started_at
             && !has_old_commit(Stretch { from: start, ..common })?
         {
