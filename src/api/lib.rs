@@ -28,6 +28,7 @@ pub mod reload;
 pub mod replication;
 pub mod requests;
 pub mod restart;
+pub mod restore;
 pub mod routing;
 pub mod set_settings;
 pub mod shutdown;

@@ -2,6 +2,7 @@
 //! neither the core nor a command that recovers a cluster waits for one.
 
 use super::call::{Access, Call};
+use super::restore::Purpose;
 use super::words::words;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -31,6 +32,9 @@ pub enum Operation {
     Takeover,
     AbandonTakeover,
     RejoinLocations,
+    Restore(Purpose),
+    AbortRestore(Purpose),
+    Release,
 }
 
 words! {
@@ -44,6 +48,7 @@ words! {
         Leave = "leave",
         AddMember = "member add",
         Location = "location",
+        Restore = "restore",
     }
 }
 
@@ -51,6 +56,8 @@ words! {
     /// Why an operation has a claim.
     ClaimState {
         Running = "running",
+        /// The cluster has the data of a source, and serves no writer until the operator releases it.
+        Held = "held",
         /// A member's files are between the old and the new state.
         Unfinished = "unfinished",
         /// The upgrade is complete, and a standby keeps the old version.
@@ -66,6 +73,7 @@ impl Operation {
     pub const fn kind(self) -> Kind {
         match self {
             Self::Upgrade { .. } | Self::AbortUpgrade | Self::FinishUpgrade => Kind::Upgrade,
+            Self::Restore(_) | Self::AbortRestore(_) | Self::Release => Kind::Restore,
             Self::RestartAll => Kind::Restart,
             Self::RotatePassword => Kind::Password,
             Self::RotateCertificate { .. } => Kind::Certificate,
@@ -88,6 +96,9 @@ impl Operation {
     /// Returns the command that continues the operation.
     pub fn command(self) -> String {
         let options = match self {
+            Self::Restore(purpose) => return purpose.command().to_owned(),
+            Self::AbortRestore(purpose) => return format!("{} --abort", purpose.command()),
+            Self::Release => return "pgfo release".to_owned(),
             Self::Upgrade { to } => &format!(" --to {to}"),
             Self::AbortUpgrade => " --abort",
             Self::FinishUpgrade => " --finish",
@@ -119,18 +130,23 @@ pub struct Claim {
 impl Claim {
     /// Returns whether an operation of the kind `wanted` has to wait for this claim.
     pub fn excludes(&self, wanted: Kind) -> bool {
-        use Kind::{AddMember, Authority, Certificate, Leave, Location, Password, Restart, Upgrade};
+        use Kind::{AddMember, Authority, Certificate, Leave, Location, Password, Restart, Restore, Upgrade};
         let excluded: &[Kind] = match (self.state, self.operation.kind()) {
             (ClaimState::Running, Restart) => {
-                &[Upgrade, Restart, Password, Certificate, Authority, Leave, Location]
+                &[Upgrade, Restart, Password, Certificate, Authority, Leave, Location, Restore]
             }
             (ClaimState::Running, _) => {
-                &[Upgrade, Restart, Password, Certificate, Authority, Leave, AddMember, Location]
+                &[Upgrade, Restart, Password, Certificate, Authority, Leave, AddMember, Location, Restore]
             }
-            (ClaimState::Unfinished, Upgrade) => &[Restart, Password, Authority, Leave, AddMember, Location],
+            (ClaimState::Held, _) | (ClaimState::Unfinished, Restore) => {
+                &[Upgrade, Restart, Password, Authority, Leave, AddMember, Location]
+            }
+            (ClaimState::Unfinished, Upgrade) => {
+                &[Restart, Password, Authority, Leave, AddMember, Location, Restore]
+            }
             (ClaimState::Unfinished, _) => &[Upgrade],
             // The kept standby would return with the earlier password, and a new member has no old version.
-            (ClaimState::KeepsStandby, _) => &[Restart, Password, Leave, AddMember, Location],
+            (ClaimState::KeepsStandby, _) => &[Restart, Password, Leave, AddMember, Location, Restore],
             (ClaimState::KeepsData, _) => &[Leave],
             (ClaimState::Interrupted, _) => &[],
         };
@@ -147,9 +163,13 @@ impl Claim {
     }
 
     pub fn seen(&self) -> OperationSeen {
-        let (name, command) = (self.operation.kind().word().to_owned(), self.operation.command());
+        let command = self.operation.command();
+        let name = match self.operation.kind() {
+            Kind::Restore => command.split(' ').nth(1).unwrap_or_default(),
+            kind => kind.word(),
+        };
         OperationSeen {
-            name,
+            name: name.to_owned(),
             state: self.state,
             member: self.member.clone(),
             step: self.step.clone(),
@@ -178,6 +198,10 @@ impl OperationSeen {
                     "`pgfo {name}` is running on {member} ({step}); after an interruption, `{command}` continues it"
                 )
             }
+            ClaimState::Held => format!(
+                "`pgfo {name}` holds the cluster, which serves no writer ({member}: {step}); `pgfo release` makes it writable, and \
+                 `{command} --abort` returns to the former data"
+            ),
             ClaimState::Unfinished => {
                 format!("`pgfo {name}` is unfinished on {member} ({step}); `{command}` continues it")
             }

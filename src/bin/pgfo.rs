@@ -101,6 +101,17 @@ enum Command {
     /// fails before the new version has started, the cluster returns to the old version. After an interruption, run the command
     /// again.
     Upgrade(Box<pgfo_cli::upgrade::UpgradeArgs>),
+    /// Restores the cluster, or a copy of another one, from a backup. No client is served until `pgfo release`.
+    ///
+    /// Run the command on a data member. It stops PostgreSQL on all members, and restores the backup next to this member's data, where
+    /// you can check it. Repeat it with another target, or without options to continue after an interruption.
+    Restore(Box<pgfo_cli::restore::RestoreArgs>),
+    /// Replaces the cluster's data with that of an outside primary, and follows it read-only until `pgfo release`.
+    ///
+    /// Without arguments, the command shows the lag, and includes the members that have been away.
+    Follow(Box<pgfo_cli::restore::FollowArgs>),
+    /// Makes this member the primary after `pgfo restore` or `pgfo follow`, and the others its standbys.
+    Release(pgfo_cli::restore::ReleaseArgs),
     /// Compares and changes PostgreSQL's configuration on all members.
     Config(pgfo_cli::config::ConfigArgs),
     /// Reloads this member's pgfo.toml and certificates, and fails if the daemon refuses them.
@@ -265,6 +276,9 @@ fn main() -> ExitCode {
         Command::Schedule(args) => pgfo_cli::schedule::run(args),
         Command::Pause(args) => pgfo_cli::pause::pause(args),
         Command::Restart(args) => pgfo_cli::restart::run(args),
+        Command::Restore(args) => pgfo_cli::restore::restore(args),
+        Command::Follow(args) => pgfo_cli::restore::follow(args),
+        Command::Release(args) => pgfo_cli::restore::release(args),
         Command::Upgrade(args) => pgfo_cli::upgrade::run(args),
         Command::Resume(args) => pgfo_cli::pause::resume(args),
         Command::Config(args) => pgfo_cli::config::run(args),

@@ -11,8 +11,10 @@ use pgfo_postgres::guard::{self, GuardError, ServeOptions};
 use pgfo_postgres::rejoin::{self, RejoinState};
 use pgfo_set_up::systemd;
 use pgfo_system::journal::{self, Priority};
+use pgfo_system::wait::Wait;
 use std::io::Write as _;
 use std::path::Path;
+use std::time::Duration;
 
 const WITNESS: &str = "this member is a witness; there is no PostgreSQL to guard";
 
@@ -119,6 +121,7 @@ pub fn run(args: &GuardArgs) -> anyhow::Result<Exit> {
     )?;
     if !args.dry_run {
         await_rejoin(&config)?;
+        await_restore(&config)?;
     }
     decide(&config, args.dry_run)?;
     Ok(Exit::Ok)
@@ -132,6 +135,13 @@ fn await_rejoin(config: &Config) -> anyhow::Result<()> {
         pgfo_system::eprint_line!("pgfo: a rejoin is in progress: PostgreSQL starts when it ends");
         rejoin::wait_for_end(state_dir).with_context(read_failed)?;
     }
+    Ok(())
+}
+
+/// Waits a limited time while a restore holds the member. A unit that repeats this command then starts PostgreSQL without a delay.
+fn await_restore(config: &Config) -> anyhow::Result<()> {
+    let mut wait = Wait::within(Duration::from_secs(20), Duration::from_millis(50));
+    while pgfo_host::restore::obstacle_to_start(config)?.is_some() && wait.pause().is_ok() {}
     Ok(())
 }
 

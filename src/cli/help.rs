@@ -4,7 +4,7 @@ use super::width::{width, wrapped};
 use clap::Command;
 
 /// The tasks and their commands. docs/commands.md is generated in this order.
-const GROUPS: [(&str, &[&str]); 6] = [
+const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Set up a cluster",
         &["init", "invite", "join", "clone", "import", "cert", "haproxy", "pgbouncer", "leave"],
@@ -37,6 +37,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
         ],
     ),
     ("Recover from a failure", &["rejoin", "acknowledge", "adopt"]),
+    ("Take data from a source", &["restore", "follow", "release"]),
     ("Analyze a failover", &["explain", "replay", "incident"]),
     ("Simulate and measure", &["simulate", "sweep", "demo", "bench"]),
     ("Run the services", &["supervise", "daemon", "guard", "http", "vip"]),

@@ -3,7 +3,7 @@
 //! command.
 
 mod doubt;
-mod instance;
+pub(super) mod instance;
 pub(super) mod output;
 mod reporter;
 mod turn;
@@ -14,7 +14,7 @@ use super::standby_configuration::restore_if_emptied;
 use super::{Target, load_to_act, owner};
 use crate::wait::{Progress, poll};
 use anyhow::Context as _;
-use instance::{Starter, runs, stop};
+use instance::{Starter, runs};
 use output::ProgressPrinter;
 use pgfo_api::call::CallError;
 use pgfo_api::rejoin::{MayRejoin, SILENCE_MAX};
@@ -250,7 +250,7 @@ fn rejoin(
         return Ok(());
     }
     let lock = Lock::take(&job.state_dir)?;
-    if plan.is_none() && runs(&job)? {
+    if plan.is_none() && runs(&job.data_dir)? {
         return refused(format!(
             "PostgreSQL is running in {} although an earlier rejoin was interrupted, so the data must have been \
              replaced; to keep that data, remove {}",
@@ -271,8 +271,7 @@ fn rejoin(
     // R1: the primary may have failed during the queries above, and this member may have been elected since.
     let stop_standby = |printer: &mut ProgressPrinter| match self::primary(config)? {
         now if now == primary => {
-            let (stopped, kept) =
-                rejoin::keeping_wal(&job, inspection.as_ref(), || stop(&job, postgres, printer));
+            let (stopped, kept) = rejoin::keeping_wal(&job, inspection.as_ref(), || stop(postgres, printer));
             if let Err(why) = kept {
                 printer.report(&News::Note(format!(
                     "the shutdown may have removed WAL that a rewind needs: {why}"
@@ -291,7 +290,7 @@ fn rejoin(
     }
     let mut done = rejoin::run(&job, inspection.as_ref(), &lock, &mut |news| printer.report(&news));
     // systemd may have started PostgreSQL only now, after a check just before the lock was taken. Nothing was changed, so retry.
-    if matches!(done, Err(RejoinError::Refused(_))) && runs(&job)? {
+    if matches!(done, Err(RejoinError::Refused(_))) && runs(&job.data_dir)? {
         stop_standby(printer)?;
         done = rejoin::run(&job, inspection.as_ref(), &lock, &mut |news| printer.report(&news));
     }
@@ -308,7 +307,7 @@ fn rejoin(
     }
     let started = if rejoined {
         printer.report(&News::Step(Step::Start));
-        starter.start(config, postgres, &job)
+        starter.start(config, postgres)
     } else {
         Ok(())
     };
@@ -334,6 +333,14 @@ fn rejoin(
     }
 }
 
+fn stop(postgres: &Postgres, printer: &mut ProgressPrinter) -> Result<(), Refusal> {
+    if !runs(&postgres.data_directory)? {
+        return Ok(());
+    }
+    printer.report(&News::Step(Step::Stop));
+    instance::stop(postgres, &mut |step| printer.report(&News::Note(step)))
+}
+
 /// Returns the command that replaces `pg_basebackup` in a rebuild.
 fn copy_command(
     args: &RejoinArgs,
@@ -341,7 +348,9 @@ fn copy_command(
     job: &Job,
     printer: &mut ProgressPrinter,
 ) -> Result<Option<String>, Refusal> {
-    let configured = config.rejoin.copy_command.as_ref().filter(|_| !args.from_primary);
+    // No backup has the data of a restore yet.
+    let from_primary = args.from_primary || pgfo_host::restore::order(config)?.is_some();
+    let configured = config.rejoin.copy_command.as_ref().filter(|_| !from_primary);
     if args.copy_command.is_none() && configured.is_some() && rejoin::has_tablespaces(job)? {
         let note = "rejoin.copy_command is not used, because a restore would overwrite the tablespaces of the old data";
         printer.report(&News::Note(note.to_owned()));
@@ -356,7 +365,7 @@ fn exclude<'a>(
     job: &Job,
     printer: &mut ProgressPrinter,
 ) -> Result<Option<Exclusion<'a>>, Refusal> {
-    if !runs(job)? || !exclusion::check(config, &config.node.name, Absence::Temporary)?.confirms {
+    if !runs(&job.data_dir)? || !exclusion::check(config, &config.node.name, Absence::Temporary)?.confirms {
         return Ok(None);
     }
     let exclusion = Exclusion::begin(config, &config.node.name, Absence::Temporary)?;

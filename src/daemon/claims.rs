@@ -30,8 +30,9 @@ impl Held {
         if claim.state == ClaimState::Running && now - *renewed <= SetClaim::LASTS {
             return Some(claim.clone());
         }
-        // The records of an upgrade say better where it has stopped.
-        let is_shown = claim.operation.kind() != Kind::Upgrade && now - *renewed < INTERRUPTION_SHOWN_FOR;
+        // The records of an upgrade or a restore say better where it has stopped.
+        let is_shown = !matches!(claim.operation.kind(), Kind::Upgrade | Kind::Restore)
+            && now - *renewed < INTERRUPTION_SHOWN_FOR;
         is_shown.then(|| Claim { state: ClaimState::Interrupted, ..claim.clone() })
     }
 
@@ -64,13 +65,21 @@ struct Inner {
     peers: Peers,
     held: RefCell<Held>,
     of_upgrade: RefCell<Vec<Claim>>,
+    of_restore: RefCell<Option<Claim>>,
 }
 
 impl Claims {
     /// Creates the claims, and serves their calls.
     pub(crate) fn new(config: &Config, calls: &Calls, reports: Reports, peers: Peers) -> Self {
-        let (held, of_upgrade) = Default::default();
-        let this = Self(Rc::new(Inner { me: config.node.name.clone(), reports, peers, held, of_upgrade }));
+        let (held, of_upgrade, of_restore) = Default::default();
+        let this = Self(Rc::new(Inner {
+            me: config.node.name.clone(),
+            reports,
+            peers,
+            held,
+            of_upgrade,
+            of_restore,
+        }));
         let (claims, callers) = (this.clone(), calls.clone());
         calls.serve(move |from, call: SetClaim| {
             // K5: a restart is the only long operation that a witness may run.
@@ -105,6 +114,26 @@ impl Claims {
         self.publish();
     }
 
+    pub(crate) fn note_restore(&self, claim: Option<Claim>) {
+        self.0.of_restore.replace(claim);
+        self.publish();
+    }
+
+    /// Returns the claim of a restore that holds the cluster. The order of another member counts only during a pause, because it may be
+    /// left from a restore that has ended without that member.
+    pub(crate) fn holding(&self, view: &MemberView) -> Option<Claim> {
+        let is_held = |claim: &Claim| claim.state == ClaimState::Held;
+        match &*self.0.of_restore.borrow() {
+            Some(own) => Some(own.clone()).filter(is_held),
+            None => view.pause_known().and_then(|_| self.reported(view).find(is_held)),
+        }
+    }
+
+    fn reported(&self, view: &MemberView) -> impl Iterator<Item = Claim> {
+        let others = view.settings.others().filter(|member| !view.has_left(*member));
+        others.filter_map(|member| Some(self.0.reports.of(member).claims.get()?.to_vec())).flatten()
+    }
+
     fn of_files(&self) -> Vec<Claim> {
         let of_authority = self.0.peers.tls().filter(|tls| tls.is_replacing_authority()).map(|_| Claim {
             operation: Operation::RotateAuthority,
@@ -112,7 +141,14 @@ impl Claims {
             member: self.0.me.clone(),
             step: "both authorities are trusted".to_owned(),
         });
-        self.0.of_upgrade.borrow().iter().cloned().chain(of_authority).collect()
+        self.0
+            .of_upgrade
+            .borrow()
+            .iter()
+            .cloned()
+            .chain(of_authority)
+            .chain(self.0.of_restore.borrow().clone())
+            .collect()
     }
 
     fn publish(&self) {
@@ -125,10 +161,7 @@ impl Claims {
 
     /// Returns the claim that the status shows.
     pub(crate) fn most_urgent(&self, view: &MemberView) -> Option<Claim> {
-        let others = view.settings.others().filter(|member| !view.has_left(*member));
-        let reported =
-            others.filter_map(|member| self.0.reports.of(member).claims.get().map(|it| it.to_vec()));
-        self.own().into_iter().chain(reported.flatten()).min_by_key(Claim::rank)
+        self.own().into_iter().chain(self.reported(view)).min_by_key(Claim::rank)
     }
 }
 

@@ -8,6 +8,7 @@ pub mod http_settings;
 pub mod last_role;
 pub mod local_postgres;
 mod lock_files;
+pub mod restore;
 pub mod start_guard;
 pub mod subscription;
 pub mod unit;

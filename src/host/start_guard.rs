@@ -50,6 +50,9 @@ fn seal_unless_allowed(config: &Config, dry_run: bool) -> anyhow::Result<String>
         let (what, remedy) = record.describe(&config.node.name);
         anyhow::bail!("PostgreSQL stays stopped, because {what}; {remedy}");
     }
+    if let Some(why) = crate::restore::obstacle_to_start(config)? {
+        anyhow::bail!(why);
+    }
     let state = rejoin::rejoin_state(state_dir);
     match state.with_context(|| format!("could not read the rejoin state in {}", state_dir.display()))? {
         RejoinState::Free => {}

@@ -9,5 +9,6 @@ pub mod former_manager;
 pub mod leave;
 pub mod locations;
 pub mod restart;
+pub mod restore;
 pub mod rotate;
 pub mod upgrade;

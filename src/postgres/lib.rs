@@ -89,6 +89,7 @@ pub use replication::failover_slots::{FailoverSlots, ListedSlot, SlotListing};
 pub use replication::member_slots::{
     ServerSlots, SlotChange, SlotState, primary_slot_name, release_xmin, streamed_up_to, valid_slot_name,
 };
+pub use replication::outside;
 pub use replication::receivers::BEHIND_BYTES_MAX;
 pub use replication::removed_wal::removed_wal;
 

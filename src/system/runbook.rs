@@ -97,6 +97,7 @@ headings! {
     JobSkipped = "job-skipped", "A scheduled job was skipped";
     RotationUnfinished = "rotation-unfinished", "A rotation is unfinished";
     UpgradeUnfinished = "upgrade-unfinished", "A major upgrade is unfinished";
+    ClusterHeld = "cluster-held", "A restore holds the cluster";
     MigrationUnfinished = "migration-unfinished", "A migration is unfinished";
     CommandFails = "command-fails", "A configured command fails";
     ReloadRefused = "reload-refused", "A reload was refused";

@@ -165,6 +165,9 @@ pub(super) fn loss(page: &Page) -> Option<(String, &'static str)> {
     let is_partial = page.loss.as_ref().is_some_and(|loss| matches!(loss.count, Some(Count::AtLeast(_))));
     match (page.lost_transactions, least, most) {
         _ if page.is_lossless() => Some(("None".to_owned(), "the new primary has every acknowledged commit")),
+        _ if page.loss.as_ref().is_some_and(|loss| loss.history_replaced) => {
+            Some(("Every commit that the new data lacks".to_owned(), "the operator replaced the data"))
+        }
         (Some(count), ..) if is_partial => {
             Some((format!("{} or more transactions", grouped(count)), "not all of the WAL was read"))
         }

@@ -1,17 +1,14 @@
-//! Stops the local PostgreSQL instance for a rejoin, and starts it again. An instance that has a systemd unit is started only by that
+//! Stops the local PostgreSQL instance for a rejoin or a restore, and starts it again. An instance that has a systemd unit is started only by that
 //! unit, because systemd could neither stop nor restart it otherwise.
 
-use super::output::ProgressPrinter;
 use super::runtime;
 use crate::wait::{Progress, poll};
 use anyhow::Context as _;
 use pgfo_config::{Config, Postgres};
-use pgfo_events::rejoin::{News, Step};
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_host::local_postgres::control;
 use pgfo_host::start_guard;
 use pgfo_host::unit::Units;
-use pgfo_postgres::rejoin::Job;
 use pgfo_postgres::{CommandEnd, Postmaster, PostmasterError, START_LOG, unit_of};
 use pgfo_set_up::systemd;
 use std::path::Path;
@@ -28,7 +25,7 @@ const LOCK_FILE_MAX: Duration = Duration::from_secs(20);
 const START_ON_REQUEST: &str = r#"read -r _ && exec systemctl start --no-block -- "$0""#;
 
 /// What starts PostgreSQL after the rejoin.
-pub(super) enum Starter {
+pub(crate) enum Starter {
     /// This process, like `pgfo postgres start`.
     Own,
     /// A unit, which restarts PostgreSQL unless the operator has stopped it.
@@ -54,7 +51,7 @@ pub(super) fn delegate_start(rejoin: &mut Command, postgres: &Postgres, config: 
 
 impl Starter {
     /// Must be called before PostgreSQL is stopped. `last_unit` counts if PostgreSQL is down already, as between two starts of that unit.
-    pub(super) fn find(
+    pub(crate) fn find(
         postgres: &Postgres,
         delegated: Option<String>,
         last_unit: Option<String>,
@@ -71,45 +68,44 @@ impl Starter {
         Ok(unit.map(Self::Unit).or(delegated.map(Self::Root)).unwrap_or(Self::Own))
     }
 
-    pub(super) fn start(&self, config: &Config, postgres: &Postgres, job: &Job) -> Result<(), Refusal> {
-        let (Self::Unit(unit) | Self::Root(unit)) = self else { return start_own(config, postgres, job) };
+    pub(crate) fn start(&self, config: &Config, postgres: &Postgres) -> Result<(), Refusal> {
+        let (Self::Unit(unit) | Self::Root(unit)) = self else { return start_own(config, postgres) };
         if matches!(self, Self::Root(_)) {
             rustix::io::write(std::io::stdin(), b"\n")
                 .with_context(|| format!("could not start {unit}: run `systemctl start {unit}`"))?;
         }
         poll(UNIT_MAX, || {
-            let why =
-                format!("{unit} has not started PostgreSQL: run `systemctl start {unit}` on {}", job.member);
-            Ok(if runs(job)? { Progress::Done(()) } else { Progress::Pending(why) })
+            let why = format!(
+                "{unit} has not started PostgreSQL: run `systemctl start {unit}` on {}",
+                config.node.name
+            );
+            Ok(if runs(&postgres.data_directory)? { Progress::Done(()) } else { Progress::Pending(why) })
         })
     }
 }
 
-fn start_own(config: &Config, postgres: &Postgres, job: &Job) -> Result<(), Refusal> {
+fn start_own(config: &Config, postgres: &Postgres) -> Result<(), Refusal> {
     start_guard::decided(config, false)?;
     let control = control(postgres)?;
     let started = runtime()?.block_on(async { control.start(tokio::time::Instant::now() + START_MAX).await });
     let report = started.context("could not start PostgreSQL")?;
     // Another process may have started PostgreSQL first.
-    if report.end == CommandEnd::Exited(0) || runs(job)? {
+    if report.end == CommandEnd::Exited(0) || runs(&postgres.data_directory)? {
         return Ok(());
     }
-    let (said, log) = (report.output_tail.trim(), job.data_dir.join(START_LOG));
+    let (said, log) = (report.output_tail.trim(), postgres.data_directory.join(START_LOG));
     Err(Refusal {
         exit: Exit::Internal,
         why: format!("PostgreSQL did not start: {said}; see {}", log.display()),
     })
 }
 
-pub(super) fn stop(job: &Job, postgres: &Postgres, printer: &mut ProgressPrinter) -> Result<(), Refusal> {
-    if !runs(job)? {
-        return Ok(());
-    }
-    printer.report(&News::Step(Step::Stop));
+/// Stops a running instance. `note` gets the measures against a shutdown that does not end.
+pub(crate) fn stop(postgres: &Postgres, note: &mut dyn FnMut(String)) -> Result<(), Refusal> {
     let control = control(postgres)?;
-    let report = runtime()?.block_on(control.shut_down(|step| printer.report(&News::Note(step))));
+    let report = runtime()?.block_on(control.shut_down(note));
     let report = report.context("could not stop PostgreSQL")?;
-    if runs(job)? {
+    if runs(&postgres.data_directory)? {
         let why = format!(
             "PostgreSQL did not stop (the stop command {}): {}",
             report.end,
@@ -120,8 +116,8 @@ pub(super) fn stop(job: &Job, postgres: &Postgres, printer: &mut ProgressPrinter
     Ok(())
 }
 
-pub(super) fn runs(job: &Job) -> Result<bool, Refusal> {
-    Ok(postmaster(&job.data_dir)?.is_some())
+pub(crate) fn runs(data_dir: &Path) -> Result<bool, Refusal> {
+    Ok(postmaster(data_dir)?.is_some())
 }
 
 /// A postmaster creates `postmaster.pid` before it writes it, so this waits for the contents.

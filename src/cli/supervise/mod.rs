@@ -12,7 +12,6 @@ mod note;
 mod options;
 mod pods;
 mod processes;
-mod recovery;
 mod replies;
 mod restore;
 mod server;

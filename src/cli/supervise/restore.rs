@@ -1,19 +1,19 @@
 //! Makes a base backup, or the data of another cluster, the data of a new cluster.
 
-use super::instance::require;
+use super::instance::{self, require};
 use super::note::note;
-use super::recovery::{self, RECOVERY_SIGNAL};
 use super::server::{Server, entries, exists, version_in};
 use super::settings;
 use super::staged::CompleteCopy;
 use super::supervisor::Supervisor;
 use super::volume::create_private;
+use crate::recovery::{self, OptionNames, RECOVERY_SIGNAL, Recovery};
 use anyhow::Context as _;
-use pgfo_host::exit::Refusal;
+use pgfo_host::exit::{Exit, Refusal};
 use pgfo_host::upgrade::{read, write};
 use pgfo_postgres::guard::seal;
 use pgfo_postgres::rejoin::set_settings;
-use pgfo_postgres::{AWAITED_SLOTS, ArchiveGap, MANAGED_SETTINGS, SyncMarker};
+use pgfo_postgres::{AWAITED_SLOTS, ArchiveGap, Found, MANAGED_SETTINGS, SyncMarker};
 use pgfo_set_up::conf_file::{self, AUTO_CONF};
 use pgfo_set_up::files;
 use pgfo_system::limited::read_to_string;
@@ -21,12 +21,18 @@ use pgfo_system::os::if_there;
 use pgfo_system::restore_command;
 use serde_json::{Value, json};
 use std::path::Path;
+use std::process::Command;
 
 const LABEL: &str = "backup_label";
 /// This file records the options of the restore with which this member has created its cluster.
 const ORIGIN: &str = "origin.json";
 /// The directory in which a backup is recovered. It holds only a copy, so an unfinished one can be discarded.
 pub(super) const STAGING: &str = "restoring";
+const OPTIONS: OptionNames = OptionNames {
+    target: "PGFO_RESTORE_TO",
+    archive: "PGFO_RESTORE_ARCHIVE",
+    timeline: "PGFO_RESTORE_TIMELINE",
+};
 /// The files that tie data to its former cluster.
 const TIES: [&str; 10] = [
     pgfo_postgres::CHECKPOINT_LIST,
@@ -132,7 +138,47 @@ pub(super) fn take_over(supervisor: &Supervisor, server: &Server) -> Result<(), 
     }
     release(data)?;
     settings::write_files(supervisor, server, &settings::wanted(supervisor, server)?)?;
-    if is_backup || is_snapshot { recovery::run(supervisor, server, label.as_deref()) } else { Ok(()) }
+    if is_backup || is_snapshot { recover(supervisor, server, label.as_deref()) } else { Ok(()) }
+}
+
+/// Replays the archive up to the target.
+fn recover(supervisor: &Supervisor, server: &Server, label: Option<&str>) -> Result<(), Refusal> {
+    let (args, data) = (&supervisor.args, &server.data_dir);
+    let own_command = recovery::output(
+        Command::new(server.bin_dir.join("postgres")).args(["-C", "restore_command", "-D"]).arg(data),
+    )?;
+    let command = args.restore_command.as_ref().unwrap_or(&own_command);
+    let target = args.restore_to.as_deref().map(|it| recovery::normalized(it, OPTIONS.target)).transpose()?;
+    let (target, timeline) = (target.as_deref(), args.restore_timeline.as_deref());
+    let recovery = Recovery { data, label, command, target, timeline, names: OPTIONS };
+    let mut settings = recovery.prepare()?;
+    // An attempt that is discarded must leave no timeline in the archive. The daemon archives the history file later.
+    settings.push(("archive_mode", "off"));
+    files::write(&data.join(RECOVERY_SIGNAL), "", 0o600, supervisor.home.user()?)?;
+    instance::start(supervisor, server, &settings)?;
+    if !recovery::await_ready(data, || {}) {
+        let why = "the recovery failed for the reason above; if it ended before its target, choose an earlier PGFO_RESTORE_TO, or unset it \
+                   to replay everything; a time after a major upgrade needs a backup of the new version";
+        return Err(Refusal { exit: Exit::Internal, why: why.to_owned() });
+    }
+    instance::stop(supervisor, server)?;
+
+    let history = recovery.history()?;
+    let name = history.file_name().unwrap_or_default().to_string_lossy();
+    if *command != own_command
+        && !own_command.is_empty()
+        && recovery::look_up(data, &own_command, &name)? != Found::Absent
+    {
+        return Err(Refusal::refused(format!(
+            "the new cluster's archive already has {name} of an earlier copy: name an empty archive in PGFO_ARCHIVE"
+        )));
+    }
+    recovery.check_end(args.restore_from.is_some())?;
+    let version = server.major().map(|major| {
+        format!("; it is of PostgreSQL {major}, and lacks any commit after an upgrade from that version")
+    });
+    note(format!("the data was restored to {}{}", recovery.end(), version.unwrap_or_default()));
+    Ok(())
 }
 
 fn release(data: &Path) -> Result<(), Refusal> {

@@ -29,6 +29,7 @@ pub(crate) struct Commands {
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) peers: Peers,
     pub(crate) calls: Calls,
+    pub(crate) claims: crate::claims::Claims,
     pub(crate) start_checks: StartChecks,
 }
 
@@ -80,6 +81,16 @@ impl Commands {
         if config.has_own_role() && matches!(command, Command::Switchover { .. } | Command::Restart { .. }) {
             let why = "this witness's database role may not run the checks of a switchover or a restart";
             return Err(ControlError::new("witness", why, "run the command on a data member"));
+        }
+        // B4.
+        if matches!(
+            command,
+            Command::Pause { .. } | Command::Resume { .. } | Command::Adopt(_) | Command::Restart { .. }
+        ) && let Some(claim) = self.claims.holding(view)
+        {
+            let command = claim.operation.command();
+            let remedy = format!("run `pgfo release` or `{command} --abort` instead");
+            return Err(ControlError::new("held", format!("`{command}` holds the cluster"), remedy));
         }
         match command.clone() {
             Command::Switchover { to, drain_ms, dry_run, accepts_difference } => {

@@ -206,6 +206,7 @@ fn start_requests(parts: &Parts) -> anyhow::Result<Requests> {
         config: parts.configured.subscribe(),
         peers: parts.peers.clone(),
         calls: parts.calls.clone(),
+        claims: parts.claims.clone(),
         start_checks: parts.start_checks.clone(),
     };
     let boot = pgfo_system::os::boot_id().context("could not read the kernel's boot ID")?;

@@ -30,6 +30,7 @@ use crate::tasks::protection::ProtectionTask;
 use crate::tasks::rejoin::Rejoining;
 use crate::tasks::reserve::ReserveTask;
 use crate::tasks::restartpoints::Restartpoints;
+use crate::tasks::restore::RestoreTask;
 use crate::tasks::runner::{Context, Task};
 use crate::tasks::slot_sync::SlotSyncTask;
 use crate::tasks::stall_history;
@@ -299,6 +300,9 @@ fn maintain_postgres(
         logger.clone(),
     );
     spawn_vital("major upgrade", logger, upgrading);
+    maintain(parts, |context| {
+        RestoreTask::new(context, parts.path.clone(), parts.calls.clone(), parts.claims.clone())
+    });
     let recording = standby_settings::record(configured.subscribe(), parts.observer(Actor::Daemon));
     spawn_vital("standby settings", logger, recording);
 

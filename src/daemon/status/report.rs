@@ -16,7 +16,9 @@ use crate::health::{data, plans};
 use crate::requests::{pause, switchover};
 use pgfo_actors::postgres_of;
 use pgfo_api::operation::Claim;
+use pgfo_api::operation::Kind;
 use pgfo_api::stalls::StallMargin;
+use pgfo_api::status::HealthFault;
 use pgfo_api::status::{
     FailoverLoss, Health, Member, Pooler, RejoinSeen, Role, SeesPrimary, State, StatusReport,
 };
@@ -30,6 +32,7 @@ use pgfo_postgres::pooler::Trouble;
 use pgfo_set_up::network::ports_hint;
 use pgfo_story::refusal;
 use pgfo_system::advice;
+use pgfo_system::runbook::Heading;
 
 pub(super) fn status(snapshot: &Snapshot, config: &Config, inputs: &StatusInputs) -> StatusReport {
     let (view, primary) = (&snapshot.view, snapshot.primary());
@@ -53,6 +56,15 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, inputs: &StatusInputs
             .flat_map(|it| sentences::faults(&sentences::without_refusals(it, refuses_clients))),
     );
     faults.extend(plans::faults(&inputs.plans, primary.map(|it| view.settings.name(it)), inputs.unix_now));
+    let restore =
+        inputs.claim.as_ref().filter(|it| it.operation.kind() == Kind::Restore && primary.is_none());
+    if let Some(claim) = restore {
+        // The remedies for a missing primary and for other data would work against the operation.
+        faults.retain(|it| {
+            matches!(it.heading(), Some(Heading::ClusterHeld | Heading::NoHeartbeat | Heading::KeyRefused))
+        });
+        faults.insert(0, HealthFault::new(Heading::ClusterHeld, claim.seen().sentence()));
+    }
     let small_loss = failover_loss.as_ref().filter(|loss| !loss.is_fault()).map(FailoverLoss::sentence);
     let health = if primary.is_none() {
         Health::NoPrimary

@@ -52,7 +52,12 @@ const V15: Version = Version {
     compression_flags: 0x1C,
     module_magic_bytes: 56,
     check_mode: "--check",
-    adds: &[Feature::ParameterGrants, Feature::CheckpointRole, Feature::DatabaseCollationVersion],
+    adds: &[
+        Feature::ParameterGrants,
+        Feature::ArchiveLibrary,
+        Feature::CheckpointRole,
+        Feature::DatabaseCollationVersion,
+    ],
     ..V14
 };
 const V16: Version = Version {
@@ -102,6 +107,8 @@ const V19: Version = Version {
 pub enum Feature {
     /// `GRANT … ON PARAMETER`. Without it, only a superuser can run `ALTER SYSTEM`.
     ParameterGrants,
+    /// The setting `archive_library`.
+    ArchiveLibrary,
     /// The role `pg_checkpoint`.
     CheckpointRole,
     /// `pg_database.datcollversion`.

@@ -98,6 +98,20 @@ impl Archive {
     }
 }
 
+/// Returns the operator's `restore_command` of a member whose PostgreSQL may be stopped. `spare` is a writable directory.
+pub fn own_restore_command(
+    bin_dir: &Path,
+    data_dir: &Path,
+    spare: &Path,
+) -> Result<Option<String>, RejoinError> {
+    Ok(Archive::find(&Tools::new(bin_dir)?, data_dir, spare)?.map(|archive| archive.command))
+}
+
+/// Returns the configured value of a member's setting. PostgreSQL does not have to be running.
+pub fn own_setting(bin_dir: &Path, data_dir: &Path, name: &str) -> Result<String, RejoinError> {
+    setting(&Tools::new(bin_dir)?, data_dir, name, None)
+}
+
 /// Returns the value of a setting from PostgreSQL's configuration files. PostgreSQL does not have to be running.
 pub(super) fn setting(
     tools: &Tools,

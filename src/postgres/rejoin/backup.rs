@@ -93,7 +93,7 @@ fn take_once(
     let wal = places.wal.as_deref().map(&mut create_in).transpose()?;
     if let Some(command) = &job.copy_command {
         on_news(News::Note("running the copy command".to_owned()));
-        bring(tools, command, &new)?;
+        bring_with(tools, command, &new, &[])?;
         if let Some(wal) = &wal {
             move_wal(&new.join("pg_wal"), wal).map_err(at("could not move the WAL to", wal))?;
         }
@@ -130,21 +130,10 @@ fn stream(
     checkpoint: &BackupCheckpoint,
     on_news: &mut dyn FnMut(News),
 ) -> Result<(), RejoinError> {
-    let source = job
-        .source
-        .as_ref()
-        .unwrap_or(&job.primary_connector)
-        .conninfo()
-        .for_program(&backup_name(job), SILENCE_MAX);
-    let (source, password) = ConnInfo::password_apart(&source);
-    let source = format!("--dbname={source}");
+    let source = job.source.as_ref().unwrap_or(&job.primary_connector).conninfo();
     let mode = if checkpoint.is_spread { "--checkpoint=spread" } else { "--checkpoint=fast" };
-    let label = format!("--label={COPY_LABEL}");
     let rate = job.copy_rate_max.map(|rate| format!("--max-rate={}k", rate >> 10));
-    let mut arguments = vec![&source, "--wal-method=stream", mode, "--progress", "--no-password", &label];
-    // The slots on the primary follow the reported position, which is otherwise up to 10 s old.
-    arguments.push("--status-interval=1");
-    arguments.extend(directories.iter().chain(&rate).map(String::as_str));
+    let options = Vec::from_iter(directories.iter().cloned().chain(rate).chain([mode.to_owned()]));
     if checkpoint.is_spread {
         on_news(News::Step(Step::Checkpoint));
         on_news(News::Note(format!(
@@ -153,7 +142,25 @@ fn stream(
             checkpoint.length_max.as_secs().div_ceil(60)
         )));
     }
-    let stall = Stall { max: STALL_MAX + checkpoint.length_max, work: &group_work };
+    run_base_backup(tools, (source, &backup_name(job)), &options, checkpoint.length_max, on_news)
+}
+
+/// Runs `pg_basebackup` under an application name. It may wait for its checkpoint for `checkpoint_max`.
+pub(super) fn run_base_backup(
+    tools: &Tools,
+    (source, name): (&ConnInfo, &str),
+    options: &[String],
+    checkpoint_max: Duration,
+    on_news: &mut dyn FnMut(News),
+) -> Result<(), RejoinError> {
+    let (source, password) = ConnInfo::password_apart(&source.for_program(name, SILENCE_MAX));
+    let source = format!("--dbname={source}");
+    let label = format!("--label={COPY_LABEL}");
+    let mut arguments = vec![&source, "--wal-method=stream", "--progress", "--no-password", &label];
+    // The slots on the primary follow the reported position, which is otherwise up to 10 s old.
+    arguments.push("--status-interval=1");
+    arguments.extend(options.iter().map(String::as_str));
+    let stall = Stall { max: STALL_MAX + checkpoint_max, work: &group_work };
     let mut meter = Meter::new(Step::BaseBackup);
     let env = password.as_deref().map(|password| ("PGPASSWORD", password));
     let report = tools.run(stall, "pg_basebackup", &arguments, env.as_slice(), &mut |_| {}, &mut |bytes| {
@@ -165,7 +172,7 @@ fn stream(
 }
 
 /// Replaces the `pg_wal` of a copy with a link to the empty directory `place`, unless the copy has a link of its own.
-fn move_wal(wal: &Path, place: &Path) -> std::io::Result<()> {
+pub(super) fn move_wal(wal: &Path, place: &Path) -> std::io::Result<()> {
     if wal.is_symlink() {
         return std::fs::remove_dir(place);
     }
@@ -176,10 +183,15 @@ fn move_wal(wal: &Path, place: &Path) -> std::io::Result<()> {
     [place, wal].iter().filter_map(|path| path.parent()).try_for_each(copy::flush_dir)
 }
 
-/// Runs the operator's command to create the copy.
-fn bring(tools: &Tools, command: &str, new: &Path) -> Result<(), RejoinError> {
+/// Runs the operator's command to create the copy. It may use further placeholders than `%d`.
+pub(super) fn bring_with(
+    tools: &Tools,
+    command: &str,
+    new: &Path,
+    further: &[(char, &str)],
+) -> Result<(), RejoinError> {
     empty(new)?;
-    let line = expand(command, &[('d', &new.display().to_string())])
+    let line = expand(command, &[&[('d', &*new.display().to_string())], further].concat())
         .map_err(|why| RejoinError::Refused(format!("invalid copy command: {why}")))?;
     // The files may arrive through a process that the command has not started, such as an SSH server.
     let work = |group| Ok(group_work(group)? + files(new)?.iter().map(|(_, size)| size).sum::<u64>());

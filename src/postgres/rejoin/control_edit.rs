@@ -1,9 +1,9 @@
-//! Changes the two fields of a stopped instance's control file that determine which WAL `pg_rewind` and the recovery read.
+//! Changes the fields of a stopped instance's control file that determine which WAL `pg_rewind` and the recovery read.
 
 use super::saved::CONTROL;
 use crate::Version;
 use crate::format::version::refuse_unknown;
-use pgfo_events::{Lsn, Timeline};
+use pgfo_events::{Lsn, SystemId, Timeline};
 use pgfo_system::control_file::TIMELINE_AT;
 use std::fs::File;
 use std::io;
@@ -17,6 +17,14 @@ const SECTOR_BYTES: usize = 512;
 pub(super) fn replace_timeline(data: &Path, from: Timeline, to: Timeline) -> io::Result<()> {
     refuse_unknown(data)?;
     replace(data, TIMELINE_AT, &from.0.to_ne_bytes(), &to.0.to_ne_bytes()).map(drop)
+}
+
+/// Changes the system identifier, which is the first field. The existing WAL has the former one, and must be reset.
+pub(super) fn replace_system_id(data: &Path, from: SystemId, to: SystemId) -> io::Result<()> {
+    if replace(data, 0, &from.0.to_ne_bytes(), &to.0.to_ne_bytes())? {
+        return Ok(());
+    }
+    Err(io::Error::other("pg_control does not have the expected system identifier"))
 }
 
 /// Changes the minimum recovery point, which `pg_controldata` has shown as `from`.

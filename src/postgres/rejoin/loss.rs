@@ -1,13 +1,15 @@
 //! Determines the lost transactions and rows after the fork point, by reading the WAL with `pg_waldump`. A row counts only if
 //! its transaction committed in that WAL.
 
+use super::controldata::ControlData;
 use super::error::RejoinError;
 use super::histories::{Stretch, file_name};
 use super::tools::{STALL, Tools, last_words};
 use crate::CommandEnd;
-use pgfo_events::Lsn;
+use crate::format::control_data::CHECKPOINT_BYTES_MAX;
 use pgfo_events::loss::{Divergence, Interval};
 use pgfo_events::rejoin::{Loss, Table};
+use pgfo_events::{Lsn, Timeline};
 use pgfo_replay::Nanos;
 use pgfo_replay::WallNanos;
 use std::collections::{BTreeMap, BTreeSet};
@@ -329,6 +331,33 @@ impl Reading {
             missing: self.missing,
         }
     }
+}
+
+/// Returns whether the last record before `end` is the checkpoint of a clean shutdown.
+pub fn ends_with_shutdown(
+    bin_dir: &Path,
+    data: &Path,
+    timeline: Timeline,
+    end: Lsn,
+) -> Result<bool, RejoinError> {
+    let tools = Tools::new(bin_dir)?;
+    let bytes = ControlData::read(&tools, data)?.segment_bytes;
+    let (earliest, segment) = (end.0.saturating_sub(CHECKPOINT_BYTES_MAX), end.0 / bytes * bytes);
+    // With archiving, the record is the first of its segment, and the end of the previous one is unused.
+    for from in [earliest.max(segment), earliest] {
+        let mut reading = Reading::default();
+        reading.dump(
+            &tools,
+            None,
+            Stretch { timeline, from: Lsn(from), to: end },
+            &data.join("pg_wal"),
+            bytes,
+        )?;
+        if reading.started_at.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Parses the table that a record refers to: `blkref #0: rel 1663/5/16384 blk 0`.

@@ -22,7 +22,7 @@ pub(super) struct Places {
     /// `None` if the WAL is in the data directory.
     pub(super) wal: Option<PathBuf>,
     /// By the OID of the tablespace.
-    tablespaces: BTreeMap<String, PathBuf>,
+    pub(super) tablespaces: BTreeMap<String, PathBuf>,
 }
 
 impl Places {

@@ -43,7 +43,7 @@ pub struct Done {
     pub open_by: Option<String>,
 }
 
-fn require_unused(data_dir: &Path) -> Result<(), RejoinError> {
+pub(super) fn require_unused(data_dir: &Path) -> Result<(), RejoinError> {
     match confirm_gone(data_dir, Instant::now() + GONE_MAX) {
         Sweep::Gone { .. } => Ok(()),
         Sweep::Remains { left, .. } => {
@@ -216,7 +216,7 @@ fn stamp() -> String {
 }
 
 /// Returns an unused timestamp, so that two runs within one second do not share a directory.
-fn unused_stamp(room: &Room) -> String {
+pub(super) fn unused_stamp(room: &Room) -> String {
     let mut stamp = stamp();
     while room.kept(&stamp).exists() {
         stamp.push('+');

@@ -151,7 +151,7 @@ pub(super) fn run_alone(tools: &Tools, job: &Job, ask: impl FnOnce(&Connector)) 
 }
 
 /// Runs `pg_ctl` for as long as the recovery or the shutdown makes progress. Otherwise PostgreSQL is stopped immediately.
-fn pg_ctl(
+pub(super) fn pg_ctl(
     tools: &Tools,
     data_dir: &Path,
     arguments: &[&str],

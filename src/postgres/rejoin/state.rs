@@ -198,6 +198,40 @@ impl Lock {
     }
 }
 
+/// The lock of work that can be ended at any moment. The programs that the work starts hold it too.
+#[derive(Debug)]
+pub struct Takeover(Lock);
+
+impl Takeover {
+    /// Kills the processes that hold the lock, and acquires it. The parent process only looks at the lock, and is spared.
+    pub fn take(path: &Path) -> io::Result<Self> {
+        let file = Self::open(path)?;
+        let spared =
+            [std::process::id(), std::os::unix::process::parent_id()].map(|pid| ProcessId(pid.cast_signed()));
+        while file.try_lock().is_err() {
+            holders(&file)?.into_iter().filter(|pid| !spared.contains(pid)).try_for_each(end)?;
+        }
+        Ok(Self(Lock(file)))
+    }
+
+    pub fn is_held(path: &Path) -> io::Result<bool> {
+        let file = Self::open(path)?;
+        // A child that this process forks at this moment would keep a lock that is only closed.
+        file.try_lock_shared().map_or(Ok(true), |()| file.unlock().map(|()| false))
+    }
+
+    fn open(path: &Path) -> io::Result<File> {
+        OpenOptions::new().append(true).create(true).mode(0o600).open(path)
+    }
+
+    /// Runs `work`, whose programs inherit the lock. It must not start a PostgreSQL that is to keep running.
+    pub fn shared_with<T>(&self, work: impl FnOnce() -> Result<T, RejoinError>) -> Result<T, RejoinError> {
+        self.0.share(true)?;
+        let done = work();
+        self.0.share(false).and(done)
+    }
+}
+
 /// Returns the other processes that have this file open.
 fn holders(file: &File) -> io::Result<Vec<ProcessId>> {
     let wanted = file.metadata()?;
@@ -219,11 +253,16 @@ fn holders(file: &File) -> io::Result<Vec<ProcessId>> {
 /// Kills a program that a rejoin started, and waits for it to exit. A `pgfo` process that is waiting for the lock is left
 /// alone.
 fn end_leftover(pid: ProcessId) -> io::Result<()> {
-    let Some(process) = procs::open(pid)? else { return Ok(()) };
     let name = proc::name(pid).unwrap_or_default();
-    if !["sh", "dash", "bash", "pg_rewind", "pg_basebackup"].contains(&name.as_str()) {
-        return Ok(());
+    if ["sh", "dash", "bash", "pg_rewind", "pg_basebackup"].contains(&name.as_str()) {
+        end(pid)
+    } else {
+        Ok(())
     }
+}
+
+fn end(pid: ProcessId) -> io::Result<()> {
+    let Some(process) = procs::open(pid)? else { return Ok(()) };
     if procs::send(&process, Signal::KILL)? {
         let mut fds = [PollFd::new(&process, PollFlags::IN)];
         rustix::io::retry_on_intr(|| poll(&mut fds, None))?;

@@ -2,6 +2,7 @@
 
 pub(crate) mod failover_slots;
 pub(crate) mod member_slots;
+pub mod outside;
 pub(crate) mod receivers;
 pub(crate) mod removed_wal;
 pub(crate) mod replay_delay;

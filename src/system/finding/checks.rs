@@ -227,6 +227,7 @@ checks! {
     Certificate = "certificate", Fault, CertificateExpires, NoSwitchover;
     Rotation = "rotation", Fault, RotationUnfinished, NoSwitchover;
     Upgrade = "upgrade", Fault, UpgradeUnfinished, Noted;
+    Restore = "restore", Fault, ClusterHeld, Noted;
     Migration = "migration", Fault, MigrationUnfinished, NoSwitchover;
     Upkeep = "upkeep", Fault, DaemonTrouble, NoSwitchover;
     Schedule = "schedule", Fault, DaemonTrouble, Noted;

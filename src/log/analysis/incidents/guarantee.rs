@@ -186,7 +186,8 @@ pub(super) fn guarantee(
         (evidence.proof, evidence.is_attested) = (None, false);
     }
     let is_short = loss.as_ref().is_some_and(|loss| loss.elected_at.is_some());
-    if is_short || loss.as_ref().is_some_and(|loss| loss.is_fork_assumed) {
+    let is_replaced = loss.as_ref().is_some_and(|loss| loss.history_replaced);
+    if is_short || is_replaced || loss.as_ref().is_some_and(|loss| loss.is_fork_assumed) {
         (evidence.proof, evidence.is_attested) = (None, false);
     }
     let proven = evidence.is_proven();
@@ -203,7 +204,7 @@ pub(super) fn guarantee(
         wait: wait(logs, incident, settings, overridden),
         ..Guarantee::default()
     };
-    let Some((winner, _)) = incident.winner else { return Some(found) };
+    let (Some((winner, _)), false) = (incident.winner, is_replaced) else { return Some(found) };
     found.words.push(match is_short && !overridden {
         true => format!(
             "acknowledged commits may be lost: {} did not replay all of its WAL",

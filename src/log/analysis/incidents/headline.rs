@@ -88,9 +88,14 @@ impl View<'_> {
         let by = self.settings.name(winner);
         let length = outage.and_then(Outage::length);
         let length = length.map_or(String::new(), |length| format!(" after a write outage of {length}"));
-        let sentence = match winner == self.incident.about.0 {
-            true => format!("{by} was re-elected in term {won}{length}"),
-            false => format!("{by} took over from {} in term {won}{length}", self.old()),
+        let sentence = if super::loss::has_replaced_history(self.logs, won) {
+            format!(
+                "the operator replaced the cluster's data, and {by} became the primary in term {won}{length}"
+            )
+        } else if winner == self.incident.about.0 {
+            format!("{by} was re-elected in term {won}{length}")
+        } else {
+            format!("{by} took over from {} in term {won}{length}", self.old())
         };
         let when = match back_too_late(self.logs, self.incident) {
             Some(log) => format!(

@@ -15,7 +15,7 @@ use pgfo_story::{grouped, lost_transactions};
 use serde::Serialize;
 
 /// The data that may be lost.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Loss {
     /// The lower bound in bytes, based on the former primary's last known position; `None` if no position is known.
     pub bytes_min: Option<u64>,
@@ -40,6 +40,9 @@ pub struct Loss {
     /// Whether these logs show only the winner's position at the election, and not where its timeline begins.
     #[serde(skip)]
     pub is_fork_assumed: bool,
+    /// Whether the operator has declared the winner's data to be the cluster's, as after a restore. No position is comparable then.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub history_replaced: bool,
     /// Whether the former primary is known to have returned as a standby.
     pub came_back: bool,
     /// The committed transactions after the fork, as shown in the headline.
@@ -64,6 +67,9 @@ pub(super) fn loss(
 ) -> Option<Loss> {
     let (winner, won) = incident.winner?;
     let (old, tenure) = incident.about;
+    if has_replaced_history(logs, won) {
+        return Some(Loss { history_replaced: true, ..Loss::default() });
+    }
     let marks = || incident.records(logs);
     let of_old = Tenure::of(logs, incident);
     // If the winner continues the timeline of a primary that came in between, its fork says nothing about this primary's WAL.
@@ -142,9 +148,21 @@ pub(super) fn loss(
         forked_at: forked.map(|at| at.to_string()),
         elected_at: elected_at.map(|at| at.to_string()),
         is_fork_assumed,
+        history_replaced: false,
         came_back: is_back(logs, incident, end),
         count,
     })
+}
+
+/// O2: returns whether the winner of a term has begun a new history. A sole survivor does that too, but with the cluster's own data.
+pub(super) fn has_replaced_history(logs: &[Gathered], won: Term) -> bool {
+    let decisions = || logs.iter().flat_map(|log| &log.kept).map(|k| &k.record.event);
+    let replaces = |event: &Event| {
+        matches!(event, Event::Decided(Decision::PrimaryAnnounced(winner) | Decision::AnnouncementAdopted(winner))
+            if winner.term == won && winner.replaces_history())
+    };
+    let is_survivor = |event: &Event| matches!(event, Event::Decided(Decision::OthersDeclaredGone { above, .. }) if above.0 + 1 == won.0);
+    decisions().any(replaces) && !decisions().any(is_survivor)
 }
 
 /// Where a timeline began.
@@ -272,6 +290,12 @@ pub(super) fn short_fork_words(loss: &Loss, winner: &str) -> Option<String> {
 
 /// Describes the lost data.
 pub(super) fn loss_words(loss: &Loss, old: &str) -> Vec<String> {
+    if loss.history_replaced {
+        return vec![format!(
+            "the operator replaced the data of {old}, as a restore or a major upgrade does: the cluster has lost every commit that the new \
+             data lacks, and these logs cannot compare the two"
+        )];
+    }
     let mut words = Vec::new();
     let at = loss.forked_at.as_deref().unwrap_or("the fork point");
     if let Some(count) = loss.count {

@@ -442,7 +442,7 @@ impl ReplicationLink {
         self.send(Some(b'd'), &status.concat()).await
     }
 
-    pub(super) async fn row(&mut self, command: &str) -> Result<Vec<String>, LinkError> {
+    pub(crate) async fn row(&mut self, command: &str) -> Result<Vec<String>, LinkError> {
         self.send(Some(b'Q'), &terminated(command)).await?;
         self.results().await
     }
