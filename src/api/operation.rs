@@ -125,6 +125,9 @@ pub struct Claim {
     /// The member on which the command runs or ran, or whose files are concerned.
     pub member: String,
     pub step: String,
+    /// How far the member is behind the outside cluster that it follows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lag_bytes: Option<u64>,
 }
 
 impl Claim {

@@ -88,6 +88,8 @@ pub struct Order {
     pub term: u64,
     /// The system identifier of the former data.
     pub former_system: Option<String>,
+    /// The checkpoint with which the former primary has stopped, if that is known.
+    pub former_end: Option<Checkpoint>,
     pub source: Source,
 }
 

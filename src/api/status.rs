@@ -312,6 +312,9 @@ pub struct SwitchoverSeen {
 /// A pause for planned work.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PauseSeen {
+    /// Whether `pgfo restore` or `pgfo follow` holds the cluster with this pause, which then does not expire.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub holds: bool,
     /// Identifies the pause.
     pub id: i64,
     /// Whether a quorum has accepted the pause. Until then, the pause guarantees nothing.

@@ -217,7 +217,7 @@ impl Record {
             Phase::Returning => "switching back",
             Phase::Returned => "the old version has started again",
         };
-        Some(Claim { operation, state, member: member.to_owned(), step: step.to_owned() })
+        Some(Claim { operation, state, member: member.to_owned(), step: step.to_owned(), lag_bytes: None })
     }
 
     /// Returns the claim of the kept standby, which another member makes too, because that standby's daemon may be down.

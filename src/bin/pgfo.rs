@@ -276,7 +276,7 @@ fn main() -> ExitCode {
         Command::Schedule(args) => pgfo_cli::schedule::run(args),
         Command::Pause(args) => pgfo_cli::pause::pause(args),
         Command::Restart(args) => pgfo_cli::restart::run(args),
-        Command::Restore(args) => pgfo_cli::restore::restore(args),
+        Command::Restore(args) => pgfo_cli::restore::restore(args, pgfo_actors::halt_if_requested),
         Command::Follow(args) => pgfo_cli::restore::follow(args),
         Command::Release(args) => pgfo_cli::restore::release(args),
         Command::Upgrade(args) => pgfo_cli::upgrade::run(args),

@@ -13,6 +13,7 @@ use pgfo_host::credential_files::off_thread;
 use pgfo_host::upgrade;
 use pgfo_system::control::ControlError;
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -47,6 +48,7 @@ impl Held {
                 operation: call.operation,
                 state: if call.releases { ClaimState::Interrupted } else { ClaimState::Running },
                 member,
+                lag_bytes: None,
                 step: printable(call.step.chars().take(STEP_CHARS_MAX).collect::<String>()),
             };
             self.0 = (!call.releases || call.is_interrupted).then_some((call.id, now, claim));
@@ -129,6 +131,15 @@ impl Claims {
         }
     }
 
+    /// Returns how far each member is behind the outside cluster that it follows.
+    pub(crate) fn lags(&self, view: &MemberView) -> BTreeMap<String, u64> {
+        self.of_files()
+            .into_iter()
+            .chain(self.reported(view))
+            .filter_map(|it| Some((it.member, it.lag_bytes?)))
+            .collect()
+    }
+
     fn reported(&self, view: &MemberView) -> impl Iterator<Item = Claim> {
         let others = view.settings.others().filter(|member| !view.has_left(*member));
         others.filter_map(|member| Some(self.0.reports.of(member).claims.get()?.to_vec())).flatten()
@@ -140,6 +151,7 @@ impl Claims {
             state: ClaimState::Unfinished,
             member: self.0.me.clone(),
             step: "both authorities are trusted".to_owned(),
+            lag_bytes: None,
         });
         self.0
             .of_upgrade

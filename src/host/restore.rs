@@ -82,7 +82,7 @@ pub fn upstream_of(config: &Config, member: &str, source: &str) -> anyhow::Resul
         config.membership.members().iter().find(|it| it.name == member).and_then(|it| it.conninfo.as_ref());
     let (host, port) =
         conninfo.and_then(|it| server_of(it.expose())).with_context(|| format!("{member} has no address"))?;
-    Ok(Upstream::member(member, (&host, port), source)?)
+    Ok(Upstream::member(member, (&host, port), source, config.membership.protected.bound.contains(member))?)
 }
 
 /// Returns the file with the `restore_command` that the backup tool has configured for the followed data.

@@ -175,8 +175,13 @@ mod tests {
 
     #[test]
     fn two_unfinished_operations_do_not_lock_each_other_out() {
-        let claim =
-            |operation, state| Claim { operation, state, member: "a".to_owned(), step: String::new() };
+        let claim = |operation, state| Claim {
+            operation,
+            state,
+            member: "a".to_owned(),
+            step: String::new(),
+            lag_bytes: None,
+        };
         let mut claims = vec![claim(Operation::AbortUpgrade, ClaimState::Unfinished)];
         assert!(
             obstacle(&claims, Kind::Authority).is_some() && obstacle(&claims, Kind::Certificate).is_none()

@@ -14,7 +14,8 @@ pub fn moment(at: WallNanos) -> String {
 
 /// Returns who paused the cluster, until when and why, as the end of a sentence.
 pub fn planned(planned: &PlannedPause) -> String {
-    format!("by {} until {}{}", planned.by, moment(planned.until), because(&planned.why))
+    let until = if planned.is_hold() { "its release".to_owned() } else { moment(planned.until) };
+    format!("by {} until {until}{}", planned.by, because(&planned.why))
 }
 
 fn because(why: &str) -> String {
@@ -27,7 +28,9 @@ pub(super) fn describe_request(
     passed_on_by: Option<MemberId>,
 ) -> Description {
     let (me, by, lasts, why) = (scene.me(), &request.by, request.lasts, because(&request.why));
-    let asked = format!("asked {me} to pause the cluster for {lasts}{why}");
+    let length =
+        if lasts == PauseRequest::HOLD { "until its release".to_owned() } else { format!("for {lasts}") };
+    let asked = format!("asked {me} to pause the cluster {length}{why}");
     let text = match passed_on_by {
         Some(member) => format!("{} forwarded a request: {by} {asked}", scene.words.name(member)),
         None => format!("{by} {asked}"),

@@ -43,6 +43,7 @@ fn has(cluster: &Cluster, feature: Feature) -> bool {
     let [primary, standby] = ["node1", "node2"].map(|name| cluster.node(name));
     let sql = match feature {
         Feature::ParameterGrants => "GRANT ALTER SYSTEM ON PARAMETER work_mem TO pgfo",
+        Feature::ArchiveLibrary => "SHOW archive_library",
         Feature::CheckpointRole => "SELECT 'pg_checkpoint'::regrole",
         Feature::DatabaseCollationVersion => "SELECT datcollversion FROM pg_database",
         Feature::InheritGrants => "GRANT pg_monitor TO pgfo WITH INHERIT TRUE",

@@ -8,6 +8,7 @@ mod contents;
 mod credentials_and_leave;
 mod encryption;
 mod everything_on;
+mod following;
 #[path = "../hosts/mod.rs"]
 mod hosts;
 mod joining;

@@ -1,6 +1,6 @@
 //! The worker's steps for following an outside primary. The daemon chooses the upstream once the data runs.
 
-use super::worker::{NO_ARCHIVE, Worker};
+use super::worker::{NO_ARCHIVE, Step, Worker};
 use anyhow::Context as _;
 use pgfo_api::restore::InspectRestore;
 use pgfo_events::rejoin::News;
@@ -45,7 +45,11 @@ impl Worker<'_> {
         settings.retain(|(name, _)| *name != "restore_command");
         settings.extend([("restore_command", Some(&*archive)), ("primary_conninfo", Some(""))]);
         self.admit_members(source.conninfo.as_deref())?;
-        staging.put_in_place(&settings)?;
+        if staging.phase() != Phase::InPlace {
+            self.begin(Step::Exchange);
+            staging.put_in_place(&settings)?;
+        }
+        self.raise_limits(&staging)?;
         self.reached.system_id = Some(staging.system_id()?);
         self.start()?;
         self.reload()?;
@@ -54,6 +58,28 @@ impl Worker<'_> {
                 "pgfo cannot log in to the source's data on this member ({why:#}): name a superuser of the source in postgres.conninfo"
             ))
         })
+    }
+
+    /// Gives the member the source's value of each limit that a standby needs at least as high. The clients need it after the release too.
+    fn raise_limits(&mut self, staging: &Staging) -> Result<(), Refusal> {
+        let mut needed = staging.limits()?;
+        if let Some(conninfo) = &self.order.source.conninfo {
+            let (servers, system_id) =
+                (Upstream::all(conninfo).context("invalid source")?, staging.system_id()?);
+            // The data shows the limits of a source that does not answer, as far as it has been replayed.
+            needed.extend(runtime()?.block_on(outside::minimums(&servers, system_id)).unwrap_or_default());
+        }
+        for (name, value) in needed {
+            if own_setting(&self.postgres.bin_directory, self.data(), name)?
+                .parse()
+                .is_ok_and(|own: u64| own < value)
+            {
+                self.stop()?;
+                set_settings(self.data(), &[(name, Some(&value.to_string()))])?;
+                self.reached.notes.push(format!("{name} was raised to the source's {value}"));
+            }
+        }
+        Ok(())
     }
 
     /// Copies a member that already streams from the source, and otherwise the source itself.
@@ -87,7 +113,7 @@ impl Worker<'_> {
             anyhow::Ok(upstream)
         })?;
         let title = format!("copying {}", upstream.name);
-        self.show(&title);
+        self.begin(Step::Fetch);
         let mut show = |news| {
             if let News::Progress(progress) = news {
                 self.show(&format!(
@@ -160,7 +186,9 @@ impl Worker<'_> {
 
     /// Drops the slots with which other members have followed this one.
     pub(super) fn drop_hosted_slots(&mut self) -> Result<(), Refusal> {
-        self.start()?;
+        if !crate::rejoin::instance::runs(self.data())? {
+            self.start()?;
+        }
         let slots = format!("FROM pg_replication_slots WHERE starts_with(slot_name, '{SLOT_PREFIX}')");
         let sql = format!(
             "SELECT pg_terminate_backend(active_pid, 5000) {slots}; SELECT pg_drop_replication_slot(slot_name) {slots}"

@@ -4,6 +4,8 @@
 mod follower;
 mod worker;
 
+pub use worker::Step;
+
 use super::recovery;
 use super::report::{Key, Report};
 use super::{Target, load_to_act};
@@ -135,10 +137,10 @@ impl Common {
     }
 }
 
-/// Runs `pgfo restore`.
-pub fn restore(args: &RestoreArgs) -> anyhow::Result<Exit> {
+/// Runs `pgfo restore`. `before_step` lets the tests inject a fault.
+pub fn restore(args: &RestoreArgs, before_step: fn(&Step)) -> anyhow::Result<Exit> {
     if args.work {
-        return worker::pursue(&load_to_act(&args.common.target.config)?).map(|()| Exit::Ok);
+        return worker::pursue(&load_to_act(&args.common.target.config)?, before_step).map(|()| Exit::Ok);
     }
     args.common.run(|caller| {
         if args.backup.abort {

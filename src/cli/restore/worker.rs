@@ -29,7 +29,41 @@ pub(super) const NO_ARCHIVE: [(&str, Option<&str>); 5] = [
 const OPTIONS: OptionNames =
     OptionNames { target: "--to", archive: "--restore-command", timeline: "--timeline" };
 
+/// A step of a member's work.
+#[derive(Clone, Copy, Debug)]
+pub enum Step {
+    Stop,
+    Fetch,
+    Recover,
+    Count,
+    Close,
+    Exchange,
+    Start,
+    GiveUp,
+    Detach,
+    Keep,
+}
+
+impl Step {
+    const fn words(self) -> &'static str {
+        match self {
+            Self::Stop => "stopping PostgreSQL",
+            Self::Fetch => "fetching the data",
+            Self::Recover => "replaying the WAL archive",
+            Self::Count => "counting the commits after the target",
+            Self::Close => "stopping the restored instance",
+            Self::Exchange => "moving the data into place",
+            Self::Start => "starting PostgreSQL",
+            Self::GiveUp => "removing the data of the source",
+            Self::Detach => "separating the data from its origin",
+            Self::Keep => "setting the former data aside",
+        }
+    }
+}
+
 pub(super) struct Worker<'a> {
+    /// Lets the tests inject a fault.
+    before_step: fn(&Step),
     pub(super) config: &'a Config,
     pub(super) postgres: &'a Postgres,
     pub(super) order: &'a Order,
@@ -39,11 +73,12 @@ pub(super) struct Worker<'a> {
     starter: Option<Starter>,
 }
 
-pub(super) fn pursue(config: &Config) -> anyhow::Result<()> {
+pub(super) fn pursue(config: &Config, before_step: fn(&Step)) -> anyhow::Result<()> {
     let postgres = config.postgres.as_ref().context("a witness has no data")?;
     let lock = Takeover::take(&restore::lock_file(config)).context("could not end the earlier work")?;
     let Some(order) = &restore::order(config)? else { return Ok(()) };
-    let mut worker = Worker { config, postgres, order, lock, reached: Reached::default(), starter: None };
+    let mut worker =
+        Worker { before_step, config, postgres, order, lock, reached: Reached::default(), starter: None };
     worker.show("starting");
     let work = match worker.reach_goal() {
         Ok(()) => Work::Done(Box::new(worker.reached.clone())),
@@ -61,6 +96,11 @@ pub(super) fn pursue(config: &Config) -> anyhow::Result<()> {
 impl Worker<'_> {
     pub(super) fn data(&self) -> &Path {
         &self.postgres.data_directory
+    }
+
+    pub(super) fn begin(&self, step: Step) {
+        self.show(step.words());
+        (self.before_step)(&step);
     }
 
     pub(super) fn show(&self, step: &str) {
@@ -107,7 +147,7 @@ impl Worker<'_> {
         if staging.has_moved() {
             self.stop()?;
         }
-        self.show("removing the data of the source");
+        self.begin(Step::GiveUp);
         self.reached.kept = staging.give_up()?;
         Ok(())
     }
@@ -115,7 +155,7 @@ impl Worker<'_> {
     pub(super) fn stop(&mut self) -> Result<(), Refusal> {
         if instance::runs(self.data())? {
             self.starter = Some(Starter::find(self.postgres, None, None)?);
-            self.show("stopping PostgreSQL");
+            self.begin(Step::Stop);
             instance::stop(self.postgres, &mut |step| self.show(&step))?;
         }
         Ok(())
@@ -123,7 +163,7 @@ impl Worker<'_> {
 
     /// Starts the data in the data directory, and waits until it accepts connections.
     pub(super) fn start(&mut self) -> Result<(), Refusal> {
-        self.show("starting PostgreSQL");
+        self.begin(Step::Start);
         if !instance::runs(self.data())? {
             let starter = match self.starter.take() {
                 Some(starter) => starter,
@@ -154,7 +194,7 @@ impl Worker<'_> {
 
     /// Fills the place of the new data from the backup.
     pub(super) fn fetch(&self, staging: &mut Staging, backup: &Backup) -> Result<(), Refusal> {
-        self.show("restoring the backup");
+        self.begin(Step::Fetch);
         Ok(self.lock.shared_with(|| match backup {
             Backup::Command(command) => staging.fetch_with_command(command),
             Backup::Pgbackrest(words) => {
@@ -189,7 +229,7 @@ impl Worker<'_> {
             ControlFile::read(&new).context("could not read the control file of the restored data")?;
         let lsn =
             local_history(&new, control.timeline()).and_then(|forks| Some(forks.last()?.1)).unwrap_or(Lsn(0));
-        self.show("counting the commits after the target");
+        self.begin(Step::Count);
         self.reached.system_id = Some(control.system_id().0);
         self.reached.restored =
             Some(Restored { lsn, connect_by: private.connect_by(), given_up: staging.given_up()? });
@@ -230,14 +270,14 @@ impl Worker<'_> {
         let settings = recovery.prepare()?;
         std::fs::write(new.join(recovery::RECOVERY_SIGNAL), "")
             .context("could not create recovery.signal")?;
-        self.show("replaying the WAL archive");
+        self.begin(Step::Recover);
         private.allow_new_tablespaces(false)?;
         let log = ServerLog::from_now(private.log());
         let started = private.start(&settings);
         let show = || {
             self.show(&match pgfo_postgres::recovering_segment(&new) {
-                Ok(Some(segment)) => format!("replaying the WAL archive, at segment {segment:016X}"),
-                _ => "replaying the WAL archive".to_owned(),
+                Ok(Some(segment)) => format!("{}, at segment {segment:016X}", Step::Recover.words()),
+                _ => Step::Recover.words().to_owned(),
             })
         };
         if started.is_err() || !recovery::await_ready(&new, show) {
@@ -251,6 +291,7 @@ impl Worker<'_> {
         private.stop()?;
         private.remove_dropped_tablespaces()?;
         recovery.check_end(true)?;
+        self.begin(Step::Detach);
         let login = ConnInfo::parse(self.postgres.conninfo.expose(), &Environment::of_process());
         private.detach(login.context("postgres.conninfo is invalid")?.user(), is_copy)?;
         if is_copy {
@@ -267,7 +308,7 @@ impl Worker<'_> {
             self.stop_following(&staging)?;
         }
         if staging.phase() == Phase::Complete && self.order.purpose != Purpose::Follow {
-            self.show("stopping the restored instance");
+            self.begin(Step::Close);
             // Only a clean shutdown lets a standby open without a primary.
             if !staging.private().runs() {
                 staging.private().start(&[])?;
@@ -276,7 +317,7 @@ impl Worker<'_> {
         }
         if staging.phase() != Phase::InPlace {
             self.stop()?;
-            self.show("moving the data into place");
+            self.begin(Step::Exchange);
             staging.put_in_place(if self.order.purpose == Purpose::Restore { &[] } else { &NO_ARCHIVE })?;
         }
         self.reached.system_id = Some(staging.system_id()?);
@@ -292,6 +333,7 @@ impl Worker<'_> {
                     self.stop_following(&staging)?;
                     self.drop_hosted_slots()?;
                 }
+                self.begin(Step::Keep);
                 self.reached.kept = staging.settle()?;
             }
             Some(other) => self.give_up(other)?,

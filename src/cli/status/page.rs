@@ -130,7 +130,10 @@ pub(super) fn print(
         writeln!(out, "{}", lines("- ", &shutdown.to_string()))?;
     }
     // The hint of each member names the command that removes the old data.
-    if let Some(operation) = report.operation.as_ref().filter(|it| it.state != ClaimState::KeepsData) {
+    // A restore that holds the cluster is a fault.
+    if let Some(operation) =
+        report.operation.as_ref().filter(|it| !matches!(it.state, ClaimState::KeepsData | ClaimState::Held))
+    {
         writeln!(out, "{}", lines("- ", &operation.sentence()))?;
     }
     if !report.faults.is_empty() {

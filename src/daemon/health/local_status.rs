@@ -81,6 +81,8 @@ pub(crate) struct StatusInputs {
     /// The longest recent stalls of the primaries.
     pub(crate) past_stalls: Vec<Stall>,
     pub(crate) claim: Option<Claim>,
+    /// The bytes by which each member is behind the outside cluster that it follows.
+    pub(crate) source_lags: BTreeMap<String, u64>,
     pub(crate) plans: pgfo_config::Plans,
     /// The time in seconds since 1970.
     pub(crate) unix_now: i64,

@@ -79,6 +79,14 @@ pub(crate) fn hints(view: &MemberView) -> Vec<String> {
     described_findings(view, true).into_iter().map(|(.., text)| text).chain(awaited).collect()
 }
 
+/// Returns the hints of one check.
+pub(crate) fn hints_of(view: &MemberView, check: Check) -> Vec<String> {
+    described_findings(view, true)
+        .into_iter()
+        .filter_map(|(one, _, text)| (Check::of(one) == check).then_some(text))
+        .collect()
+}
+
 /// Returns the findings, each with its members and a sentence that names them. A finding that several members share, such as a
 /// missing privilege, appears once.
 fn described_findings(view: &MemberView, hints: bool) -> Vec<(&ReadinessFinding, Vec<&str>, String)> {

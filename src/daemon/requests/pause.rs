@@ -137,6 +137,7 @@ pub(crate) fn seen(view: &MemberView) -> Option<PauseSeen> {
     let leads = planned.pause.primary;
     let agreed = holders >= view.quorum().needed() && holds(leads);
     Some(PauseSeen {
+        holds: planned.is_hold(),
         id: planned.until.0,
         begun: agreed && (leads != view.me() || view.hands_off()),
         primary: view.settings.name(leads).to_owned(),

@@ -160,6 +160,7 @@ impl Status {
             commits_waiting: self.commits_waiting(view, now),
             replay: self.notices.replay_speeds(),
             stalls: self.notices.stalls(),
+            source_lags: self.claims.lags(view),
             claim: self.claims.most_urgent(view),
             plans: config.overrides.plans.clone(),
             unix_now: unix_now(),

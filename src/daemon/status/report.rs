@@ -15,8 +15,7 @@ use crate::health::sites::{sites, words};
 use crate::health::{data, plans};
 use crate::requests::{pause, switchover};
 use pgfo_actors::postgres_of;
-use pgfo_api::operation::Claim;
-use pgfo_api::operation::Kind;
+use pgfo_api::operation::{Claim, ClaimState, Kind};
 use pgfo_api::stalls::StallMargin;
 use pgfo_api::status::HealthFault;
 use pgfo_api::status::{
@@ -32,6 +31,7 @@ use pgfo_postgres::pooler::Trouble;
 use pgfo_set_up::network::ports_hint;
 use pgfo_story::refusal;
 use pgfo_system::advice;
+use pgfo_system::finding::Check;
 use pgfo_system::runbook::Heading;
 
 pub(super) fn status(snapshot: &Snapshot, config: &Config, inputs: &StatusInputs) -> StatusReport {
@@ -56,8 +56,11 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, inputs: &StatusInputs
             .flat_map(|it| sentences::faults(&sentences::without_refusals(it, refuses_clients))),
     );
     faults.extend(plans::faults(&inputs.plans, primary.map(|it| view.settings.name(it)), inputs.unix_now));
-    let restore =
-        inputs.claim.as_ref().filter(|it| it.operation.kind() == Kind::Restore && primary.is_none());
+    // The last answer of the primary counts for a moment after it has stopped.
+    let is_held = |claim: &&Claim| {
+        claim.operation.kind() == Kind::Restore && (primary.is_none() || claim.state == ClaimState::Held)
+    };
+    let restore = inputs.claim.as_ref().filter(is_held);
     if let Some(claim) = restore {
         // The remedies for a missing primary and for other data would work against the operation.
         faults.retain(|it| {
@@ -146,6 +149,14 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, inputs: &StatusInputs
     }
     if primary.is_some() {
         add_replay(&mut report, view, facts, inputs);
+    }
+    if restore.is_some() {
+        report.hints = readiness::hints_of(view, Check::Restore);
+        for member in &mut report.members {
+            member.lag_bytes =
+                inputs.source_lags.get(&member.name).copied().take_if(|_| member.state != State::NoHeartbeat);
+            member.ahead_bytes = None;
+        }
     }
     name_cluster(&mut report);
     report

@@ -80,6 +80,8 @@ pub(super) struct Follower {
     surveyed_at: Option<Instant>,
     reviewed_at: Option<Instant>,
     broken_since: Option<Instant>,
+    /// Since when no member has streamed from the source.
+    leaderless_since: Option<Instant>,
     /// Why the member does not stream.
     trouble: Option<Finding>,
     lost_slot: Option<Finding>,
@@ -175,16 +177,24 @@ impl Follower {
             |name: &str| !(self.state.is_direct && local.streams) || name < config.node.name.as_str();
         let leaders = peers.iter().filter(|(name, peer)| peer.is_direct && peer.streams && is_first(name));
         if let Some(name) = leaders.map(|(name, _)| name).min() {
+            self.leaderless_since = None;
             if local.streams && self.state.upstream.as_ref() == Some(name) {
                 return Ok(None);
             }
             let member = restore::upstream_of(config, name, conninfo)?;
             // A member that lacks the needed WAL, or refuses the login, is passed over.
-            if (!local.streams || is_due(&mut self.surveyed_at.clone(), SURVEY_INTERVAL))
-                && member.try_stream(local.timeline, local.received).await.is_ok()
-            {
+            if member.try_stream(local.timeline, local.received).await.is_ok() {
                 return Ok(Some((member, false)));
             }
+        }
+        // A member whose upstream is changing to another server of the source would only be back a moment later.
+        let has_leader =
+            peers.iter().any(|(name, peer)| peer.is_direct && self.state.upstream.as_ref() == Some(name));
+        if local.streams
+            && has_leader
+            && self.leaderless_since.get_or_insert_with(Instant::now).elapsed() < BREAK_MAX
+        {
+            return Ok(None);
         }
         if local.streams && self.state.is_direct && !is_due(&mut self.surveyed_at, SURVEY_INTERVAL) {
             return Ok(None);
@@ -276,25 +286,18 @@ impl Follower {
         servers: &[Upstream],
         system_id: u64,
     ) -> anyhow::Result<()> {
-        let Some((at, _)) = outside::best(&outside::survey(servers).await, Some(system_id)) else {
-            return Ok(());
-        };
-        // A source that fails now is reported as such.
-        let Ok(minimums) = servers[at].minimums().await else { return Ok(()) };
+        // A source that does not answer is reported as such.
+        let Some(minimums) = outside::minimums(servers, system_id).await else { return Ok(()) };
         self.of_settings.clear();
         for (name, theirs) in minimums {
-            let sql = format!(
-                "SELECT setting::bigint < {theirs} FROM pg_settings WHERE name = '{name}' AND (setting::bigint < {theirs} OR pending_restart)"
-            );
-            let Some(is_low) = rows(link, &sql).await?.concat().pop().map(|it| it == "t") else { continue };
-            let (effect, then) = if is_low {
-                ("replay stops where the source has raised it", ", and restart PostgreSQL")
-            } else {
-                ("pgfo keeps the higher value only until the primary restarts after the release", "")
-            };
-            let what = format!("{name} is lower here than the source's {theirs}: {effect}");
-            let remedy = format!("set {name} = {theirs} on every data member{then}");
-            self.of_settings.push(Finding::new(Check::Restore, what, remedy).hint_if(!is_low));
+            let sql = format!("SELECT 1 WHERE current_setting('{name}')::bigint < {theirs}");
+            if !rows(link, &sql).await?.is_empty() {
+                let what = format!(
+                    "{name} is lower here than the source's {theirs}, so replay stops where the source has raised it"
+                );
+                let remedy = "run `pgfo follow`, which raises it and restarts PostgreSQL";
+                self.of_settings.push(Finding::new(Check::Restore, what, remedy));
+            }
         }
         Ok(())
     }
@@ -342,7 +345,7 @@ impl Follower {
     fn findings(&self, local: &Local) -> Vec<Finding> {
         let is_broken = self.broken_since.is_some_and(|since| since.elapsed() > BREAK_MAX);
         let paused = local.is_paused.then(|| {
-            let remedy = "if PostgreSQL's log names a setting that is too low, restart PostgreSQL; otherwise run SELECT pg_wal_replay_resume()";
+            let remedy = "if the source has raised a limit such as max_connections, run `pgfo follow`; otherwise run SELECT pg_wal_replay_resume()";
             Finding::new(Check::Restore, "replay is paused", remedy)
         });
         let trouble = if is_broken { self.trouble.clone() } else { None };

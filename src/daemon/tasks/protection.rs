@@ -234,7 +234,9 @@ impl ProtectionTask {
             let mut lines = files.flat_map(|file| conf_file::assignments(&file).unwrap_or_default());
             anyhow::Ok(lines.rfind(|it| it.name == "primary_conninfo").map(|it| it.value))
         });
-        let Some(stored) = reading.await? else { return Ok(None) };
+        let Some(stored) = reading.await?.filter(|it| !pgfo_postgres::outside::is_following(it)) else {
+            return Ok(None);
+        };
         let Ok(receiver) = ConnInfo::parse(&stored, &Environment::of_process()) else { return Ok(None) };
         let leads_there = |member: &&Member| {
             let text = login(config, member, None).unwrap_or_default();

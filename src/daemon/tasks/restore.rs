@@ -13,6 +13,8 @@ use pgfo_api::restore::{
     Standing, Work,
 };
 use pgfo_config::Config;
+use pgfo_core::MemberView;
+use pgfo_events::Announcement;
 use pgfo_host::credential_files::off_thread;
 use pgfo_host::restore;
 use pgfo_postgres::rejoin::{RejoinState, Takeover, lack_of_room, own_restore_command, rejoin_state};
@@ -67,7 +69,7 @@ impl RestoreTask {
             let (config, board, claims) =
                 (configured.borrow().clone(), Rc::clone(&shared), own_claims.clone());
             async move {
-                let claim = order.as_ref().map(|it| claim(&config, it, false, "starting"));
+                let claim = order.as_ref().map(|it| claim(&config, it, None, "starting"));
                 or_refuse(move || accept(&config, order.as_ref(), from == me)).await?;
                 claims.note_restore(claim);
                 board.ordered.notify_one();
@@ -135,8 +137,8 @@ impl Task for RestoreTask {
         let (config, own) = (context.config.borrow().clone(), context.config.borrow().clone());
         let Standing { order, work, .. } = off_thread(move || standing(&own)).await?;
         self.has_order = order.is_some();
-        let is_late = order.as_ref().is_some_and(|it| context.view.borrow().announced_term().0 > it.term);
-        let follows = |it: &Order| it.purpose == Purpose::Follow && it.goal == Goal::Take && !is_late;
+        let missed = order.as_ref().and_then(|it| missed_end(&context.view.borrow(), it));
+        let follows = |it: &Order| it.purpose == Purpose::Follow && it.goal == Goal::Take && missed.is_none();
         let is_following = matches!(work, Some(Work::Done(_))) && order.as_ref().is_some_and(follows);
         if !is_following {
             self.follower = Follower::default();
@@ -157,7 +159,8 @@ impl Task for RestoreTask {
                 None => "waiting".to_owned(),
             },
         };
-        let claim = claim(&config, &order, is_late, &step);
+        let claim =
+            Claim { lag_bytes: self.follower.state().lag_bytes, ..claim(&config, &order, missed, &step) };
         let remedy = format!("run `{}` again", claim.operation.command());
         if claim.state == ClaimState::Unfinished {
             let what = format!("`{}` is unfinished on this member", claim.operation.command());
@@ -178,14 +181,24 @@ impl Task for RestoreTask {
     }
 }
 
-/// `is_late` says that a primary has been elected since the order.
-fn claim(config: &Config, order: &Order, is_late: bool, step: &str) -> Claim {
+/// Returns the command that has ended the operation without this member, if another member serves clients again.
+fn missed_end(view: &MemberView, order: &Order) -> Option<Operation> {
+    let winners = || view.winners.history.iter().filter(|winner| winner.term.0 > order.term);
+    if winners().any(Announcement::replaces_history) {
+        return Some(Operation::Release);
+    }
+    let is_resumed = view.pause_known().is_none() && view.leading_peer().is_some();
+    (is_resumed || winners().next().is_some()).then_some(Operation::AbortRestore(order.purpose))
+}
+
+fn claim(config: &Config, order: &Order, missed: Option<Operation>, step: &str) -> Claim {
     let (operation, state) = match order.goal {
         Goal::Return => (Operation::AbortRestore(order.purpose), ClaimState::Unfinished),
-        Goal::Hold | Goal::Take if !is_late => (Operation::Restore(order.purpose), ClaimState::Held),
-        _ => (Operation::Release, ClaimState::Unfinished),
+        Goal::Hold | Goal::Take if missed.is_none() => (Operation::Restore(order.purpose), ClaimState::Held),
+        Goal::Hold | Goal::Take => (missed.unwrap_or(Operation::Release), ClaimState::Unfinished),
+        Goal::Offer | Goal::Settle => (Operation::Release, ClaimState::Unfinished),
     };
-    Claim { operation, state, member: config.node.name.clone(), step: step.to_owned() }
+    Claim { operation, state, member: config.node.name.clone(), step: step.to_owned(), lag_bytes: None }
 }
 
 fn standing(config: &Config) -> anyhow::Result<Standing> {

@@ -37,3 +37,15 @@ pub struct PlannedPause {
     pub by: String,
     pub why: String,
 }
+
+impl PauseRequest {
+    /// B4: the length of the pause in which a restore holds the cluster. `pgfo pause` allows at most a day.
+    pub const HOLD: Nanos = Nanos::from_millis(10 * 365 * 24 * 3_600_000);
+}
+
+impl PlannedPause {
+    /// Returns whether a restore holds the cluster with this pause.
+    pub fn is_hold(&self) -> bool {
+        self.until.0.abs_diff(self.since.0) > PauseRequest::HOLD.0 / 2
+    }
+}

@@ -231,7 +231,14 @@ impl<'a, 'c> Members<'a, 'c> {
                 std::thread::sleep((begun.elapsed() / 40).clamp(POLL_MIN, POLL_MAX));
             };
             if let Some(why) = failure {
-                return Err(unfinished(&format!("{name}: {why}")));
+                let mut refusal = unfinished(&format!("{name}: {why}"));
+                if let Some(order) =
+                    self.current().filter(|it| matches!(it.goal, Goal::Hold | Goal::Take | Goal::Offer))
+                {
+                    refusal.why +=
+                        &format!(" `{} --abort` returns to the former data.", order.purpose.command());
+                }
+                return Err(refusal);
             }
         }
         Ok(())
@@ -274,7 +281,7 @@ impl<'a, 'c> Members<'a, 'c> {
 
 pub(super) fn unfinished(why: &str) -> Refusal {
     let why = format!(
-        "{}\nThe operation is unfinished: repeat the command, or see `pgfo status` for the way back.",
+        "{}\nThe operation is unfinished: repeat the command to continue it.",
         printable(why.to_owned())
     );
     Refusal { exit: Exit::Unknown, why }

@@ -15,7 +15,7 @@ use pgfo_api::operation::Operation;
 use pgfo_api::restore::{Goal, Order, Purpose, Reached, Source, Work};
 use pgfo_api::status::StatusReport;
 use pgfo_config::Config;
-use pgfo_core::Nanos;
+use pgfo_events::PauseRequest;
 use pgfo_events::rejoin::Loss;
 use pgfo_host::exit::Refusal;
 use pgfo_story::{grouped, listed};
@@ -23,8 +23,6 @@ use serde_json::json;
 use std::path::Path;
 use std::time::Duration;
 
-/// B4: the pause must not expire, because a member that has missed its order could then be elected with the former data.
-const PAUSE: Nanos = Nanos::from_millis(10 * 365 * 24 * 3_600_000);
 const AGREED_WITHIN: Duration = Duration::from_secs(30);
 const SERVING_WITHIN: Duration = Duration::from_secs(120);
 
@@ -70,7 +68,10 @@ pub fn take(caller: Caller<'_>, request: Request) -> Result<(), Refusal> {
         } else if members.consent.dry_run {
             return conclude(members, &order);
         }
-        let order = Order { term: hold(members, &status, &order)?, goal: Goal::Take, ..order };
+        let earlier_end = members.current().filter(|it| it.term == status.term).and_then(|it| it.former_end);
+        let term = hold(members, &status, &order)?;
+        let former_end = earlier_end.or_else(|| members.reached(status.announced.as_ref()?)?.former);
+        let order = Order { term, former_end, goal: Goal::Take, ..order };
         // The others copy the first member, which spares the source.
         members.pursue(&order, std::slice::from_ref(&order.member))?;
         if order.purpose == Purpose::Follow {
@@ -133,6 +134,7 @@ fn wanted(
             member: me,
             term,
             former_system: status.system_identifier.clone(),
+            former_end: None,
             source,
         },
         true,
@@ -169,7 +171,7 @@ fn plan(members: &Members<'_, '_>, status: &StatusReport, order: &Order) -> Plan
     if order.purpose != Purpose::Restore {
         lines.push("The new data has archive_mode = off and no restore_command of this cluster.".to_owned());
     }
-    plan.add(format!("Give {takers} {}.", describe(order)), lines);
+    plan.add(format!("On {takers}, prepare {}.", describe(order)), lines);
     if order.source.conninfo.is_some() {
         let lines = vec!["It retains WAL there while this cluster is down, unless the source limits that with max_slot_wal_keep_size.".to_owned()];
         plan.add("Create a replication slot at the source.", lines);
@@ -183,7 +185,7 @@ fn hold(members: &mut Members<'_, '_>, before: &StatusReport, order: &Order) -> 
     let is_held = members.current().is_some_and(|it| it.term == before.term);
     if before.primary.is_some() || !is_held && before.pause.is_some() {
         let reason = format!("the cluster takes {}", describe(order));
-        match pause::begin(config, PAUSE, &reason, AGREED_WITHIN) {
+        match pause::begin(config, PauseRequest::HOLD, &reason, AGREED_WITHIN) {
             Err(why) if before.primary.is_some() => return Err(why),
             // The earlier pause lasts while its primary is unreachable.
             Ok(_) | Err(_) => {}
@@ -217,6 +219,7 @@ fn given_up(loss: &Loss) -> String {
 
 fn conclude(members: &mut Members<'_, '_>, order: &Order) -> Result<(), Refusal> {
     members.refresh()?;
+    members.tell_kept(&members.with_order(), "The earlier copy");
     let mut seen = serde_json::Map::new();
     for (name, standing) in members.standings() {
         let line = match (&standing.work, &standing.following) {
@@ -273,11 +276,10 @@ pub fn abort(caller: Caller<'_>) -> Result<(), Refusal> {
         members.pursue(&Order { goal: Goal::Return, ..order }, &ordered)?;
         members.tell_kept(&ordered, "The data of the source");
         // The orders stay until the pause has ended, so that a repeated command ends it.
-        let is_own = |it: &pgfo_api::status::PauseSeen| it.reason.starts_with("the cluster takes");
         let serving = status
             .pause
             .as_ref()
-            .is_some_and(is_own)
+            .is_some_and(|it| it.holds)
             .then(|| pause::end(members.config, false, SERVING_WITHIN));
         members.dismiss(&ordered)?;
         if let Some(writable) = serving.transpose()?.flatten() {

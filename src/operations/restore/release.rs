@@ -15,11 +15,13 @@ use pgfo_api::requests::Primary;
 use pgfo_api::restore::{CheckSourceEnd, Goal, Order, Purpose};
 use pgfo_api::status::{LossSeen, Role, State, StatusReport};
 use pgfo_api::upgrade::Upgraded;
+use pgfo_config::Config;
 use pgfo_events::printable;
 use pgfo_events::rejoin::News;
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_story::{listed, rejoin_progress};
 use pgfo_system::control::{Adoption, Command};
+use pgfo_system::runbook::Heading;
 use pgfo_system::wait::Wait;
 use serde::de::IgnoredAny;
 use serde_json::json;
@@ -28,8 +30,9 @@ use std::time::{Duration, Instant};
 const REPLY_WITHIN: Duration = Duration::from_secs(15);
 /// How often the source is asked whether it has stopped. The write outage includes that interval.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// A standby that has followed the source attaches to the new primary within this time, or needs a rejoin.
-const ATTACHES_WITHIN: Duration = Duration::from_secs(15);
+const PAUSE_ENDS_WITHIN: Duration = Duration::from_millis(300);
+/// The status shows the end of the release, and the standbys confirm commits, within this time.
+const SETTLES_WITHIN: Duration = Duration::from_secs(20);
 const STREAMS_WITHIN_MS: u64 = 600_000;
 
 #[derive(Clone, Copy)]
@@ -171,7 +174,8 @@ fn adopt(
     options: Release,
 ) -> Result<(), Refusal> {
     let (config, me) = (members.config, &order.member);
-    let former = before.announced.as_ref().and_then(|name| members.reached(name)?.former);
+    let former =
+        before.announced.as_ref().filter(|name| members.reachable().contains(name)).and(order.former_end);
     if order.purpose == Purpose::Follow && !options.accepts_data_loss {
         await_end_of_source(members, options.waits)?;
     }
@@ -205,12 +209,18 @@ fn adopt(
     };
     let adopted =
         ask_until_decided::<Answer>(config, adoption(true), SERVING_WITHIN, true, |_| {}).and_then(|_| {
-            let (answer, submission) = submit::<Answer>(config, adoption(false), SERVING_WITHIN)?;
-            answer.term.map_or_else(|| submission.outcome::<IgnoredAny>().map(drop), |_| Ok(()))
+            // The first request may only end the pause of another member. The daemon would repeat it too late for a short outage.
+            let first = submit_adoption(config, adoption(false), PAUSE_ENDS_WITHIN);
+            first.or_else(|_| submit_adoption(config, adoption(false), SERVING_WITHIN))
         });
     adopted.map_err(|it| unfinished(&it.why))?;
     members.dialog.tell(&format!("{me} is the primary"));
     Ok(())
+}
+
+fn submit_adoption(config: &Config, adoption: Command, within: Duration) -> Result<(), Refusal> {
+    let (answer, submission) = submit::<Answer>(config, adoption, within)?;
+    answer.term.map_or_else(|| submission.outcome::<IgnoredAny>().map(drop), |_| Ok(()))
 }
 
 /// Brings the other members to the adopted data.
@@ -239,6 +249,13 @@ fn finish(members: &mut Members<'_, '_>, order: &Order) -> Result<(), Refusal> {
     members.dismiss(&ordered)?;
     members.dialog.record("primary", json!(primary.primary));
     let writable = await_commit(config, primary, Instant::now() + SERVING_WITHIN)?;
+    // The status reports whatever takes longer.
+    let _reported = await_status(config, SETTLES_WITHIN, |status| {
+        let is_left = |it: &pgfo_api::status::HealthFault| {
+            matches!(it.heading(), Some(Heading::ClusterHeld | Heading::CopiesMissing))
+        };
+        if status.faults.iter().any(is_left) { Err(String::new()) } else { Ok(()) }
+    });
     members.dialog.conclude(match order.purpose {
         Purpose::Restore => "The cluster serves the restored data. Take a new base backup.".to_owned(),
         Purpose::Copy => "The cluster serves the copy, and has no WAL archive.".to_owned(),
@@ -252,12 +269,9 @@ fn finish(members: &mut Members<'_, '_>, order: &Order) -> Result<(), Refusal> {
 
 /// Makes a member a standby of the new primary, with the least work that suffices.
 fn attach(members: &mut Members<'_, '_>, name: &str, purpose: Purpose) -> Result<(), Refusal> {
-    let follows = |status: &StatusReport| {
-        let member = status.members.iter().find(|it| it.name == name);
-        member.filter(|it| it.state == State::Streaming && !it.diverged).map(drop).ok_or_else(String::new)
-    };
-    let patience = if purpose == Purpose::Follow { ATTACHES_WITHIN } else { Duration::ZERO };
-    if await_status(members.config, patience, follows).is_ok() {
+    let follows =
+        |it: &pgfo_api::status::Member| it.name == name && it.state == State::Streaming && !it.diverged;
+    if purpose != Purpose::Follow && status(members.config)?.members.iter().any(follows) {
         return Ok(());
     }
     if purpose == Purpose::Follow {

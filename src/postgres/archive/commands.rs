@@ -101,7 +101,8 @@ impl Archive {
                 return Ok(Found::Absent);
             }
             let is_intact = if is_segment_name(&file) {
-                LocalWal::open(&this.data_dir, this.system_id, timeline)?.is_whole_segment(&file, &path)?
+                LocalWal::open_to_verify(&this.data_dir, this.system_id, timeline, &path)?
+                    .is_whole_segment(&file, &path)?
             } else {
                 // A restore only needs to find the file of a timeline that is not an ancestor.
                 let archived = parse_history(&String::from_utf8_lossy(&pgfo_system::limited::read(&path)?));

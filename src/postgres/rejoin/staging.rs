@@ -143,6 +143,12 @@ impl Staging {
         super::settings::get(&self.dir(), name)
     }
 
+    /// Returns the limits that the new data, which is in place, needs in order to start as a standby.
+    pub fn limits(&self) -> Result<Vec<(&'static str, u64)>, RejoinError> {
+        let sizes = ControlData::read(&self.tools, self.room.data())?.sizes;
+        Ok(sizes.into_iter().filter_map(|(name, value)| Some((name, value.parse().ok()?))).collect())
+    }
+
     /// Records that the new data is complete.
     pub fn complete(&mut self) -> Result<(), RejoinError> {
         self.enter(Phase::Complete)

@@ -24,6 +24,11 @@ pub fn slot_name(member: &str, identity: &str) -> String {
     format!("{SLOT_PREFIX}{}_{digest}", plain.collect::<String>())
 }
 
+/// Returns whether a `primary_conninfo` is that of a member that follows an outside cluster. Nothing else may change it then.
+pub fn is_following(primary_conninfo: &str) -> bool {
+    ConnInfo::application_name_of(primary_conninfo).is_some_and(|name| name.starts_with(SLOT_PREFIX))
+}
+
 /// One server from which a member can stream.
 #[derive(Clone, Debug)]
 pub struct Upstream {
@@ -60,10 +65,17 @@ impl Upstream {
         ConnInfo::parse(text, &Environment::default())?.hosts().iter().map(of_host).collect()
     }
 
-    /// Returns a member that has the source's data, and therefore the role of the connection string `source`.
-    pub fn member(name: &str, (host, port): (&str, u16), source: &str) -> Result<Self, ConnInfoError> {
+    /// Returns a member that has the source's data, and therefore the role of the connection string `source`. With `binds`, the member
+    /// has to prove its identity.
+    pub fn member(
+        name: &str,
+        (host, port): (&str, u16),
+        source: &str,
+        binds: bool,
+    ) -> Result<Self, ConnInfoError> {
         let mut parameters = ConnInfo::parameters_of(source)?;
         parameters.retain(|key, _| key == "user" || key == "password");
+        parameters.extend(binds.then(|| ("channel_binding".to_owned(), "require".to_owned())));
         parameters.extend([("host".to_owned(), host.to_owned()), ("port".to_owned(), port.to_string())]);
         Self::new(name.to_owned(), &ConnInfo::of_parameters(parameters))
     }
@@ -93,8 +105,7 @@ impl Upstream {
         self.ask(async |link| Ok(link.row(&format!("SHOW {name}")).await?.concat())).await
     }
 
-    /// Returns the settings that a standby needs at least as high.
-    pub async fn minimums(&self) -> Result<Vec<(&'static str, u64)>, LinkError> {
+    async fn minimums(&self) -> Result<Vec<(&'static str, u64)>, LinkError> {
         self.ask(async |link| {
             let mut found = Vec::new();
             for (name, _) in STANDBY_MINIMUMS {
@@ -146,6 +157,11 @@ pub async fn survey(servers: &[Upstream]) -> Vec<Result<ServerIdentity, LinkErro
     answers
 }
 
+/// Returns the settings that a standby of this system needs at least as high, if a server answers.
+pub async fn minimums(servers: &[Upstream], system_id: u64) -> Option<Vec<(&'static str, u64)>> {
+    servers[best(&survey(servers).await, Some(system_id))?.0].minimums().await.ok()
+}
+
 /// Returns the index of the server to follow: the one with the newest timeline, then a primary, then the first.
 pub fn best(
     answers: &[Result<ServerIdentity, LinkError>],
@@ -185,7 +201,7 @@ mod tests {
         let all = Upstream::all(text).unwrap();
         assert_eq!(all.iter().map(|it| &*it.name).collect::<Vec<_>>(), ["a:1", "b:2"]);
         let member =
-            Upstream::member("node1", ("c", 3), "host=a user=u password=p connect_timeout=9").unwrap();
+            Upstream::member("node1", ("c", 3), "host=a user=u password=p connect_timeout=9", false).unwrap();
         assert_eq!((member.conninfo().user(), member.conninfo().get("connect_timeout")), ("u", None));
         assert!(slot_name("Node-1.example", "x").starts_with("pgfo_follow_node_1_example_"));
         assert_ne!(slot_name("node1", "x"), slot_name("node1", "y"));

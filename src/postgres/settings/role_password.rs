@@ -74,7 +74,9 @@ impl Session {
             ));
         }
         let mut parameters = ConnInfo::parameters_of(&settings.primary_conninfo.value).unwrap_or_default();
-        if parameters.get("user").is_none_or(|user| user != role) {
+        if parameters.get("user").is_none_or(|user| user != role)
+            || crate::outside::is_following(&settings.primary_conninfo.value)
+        {
             return Ok(None);
         }
         if parameters.remove("password").is_some_and(|password| !password.is_empty()) {

@@ -161,7 +161,9 @@ impl SyncSession {
         if waits_needlessly(&report) {
             self.write_wal(deadline).await;
         }
-        let differs = |name: &String| status.streams_as().is_some_and(|now| !now.eq_ignore_ascii_case(name));
+        // B4: the source may have a synchronous standby of this member's name.
+        let streams_as = status.streams_as().take_if(|now| !now.starts_with(crate::outside::SLOT_PREFIX));
+        let differs = |name: &String| streams_as.as_ref().is_some_and(|now| !now.eq_ignore_ascii_case(name));
         Ok(Synchronized { report, rename_to: name.filter(differs) })
     }
 

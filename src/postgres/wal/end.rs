@@ -74,6 +74,17 @@ pub(crate) fn wal_sizes(wal_dir: &Path) -> io::Result<Option<(u64, u64)>> {
     Ok(Wal::open(wal_dir)?.map(|wal| (wal.segment_bytes, wal.page_bytes)))
 }
 
+/// Returns the sizes that the first page of a segment states, if they are plausible.
+pub(crate) fn sizes_in_header(segment: &Path) -> io::Result<Option<(u64, u64)>> {
+    let mut header = [0; LONG_HEADER_BYTES as usize];
+    File::open(segment)?.read_exact_at(&mut header, 0)?;
+    let (segment_bytes, page_bytes): (u64, u64) = (wal::number(&header[32..36]), wal::number(&header[36..]));
+    let fits = segment_bytes.is_power_of_two()
+        && page_bytes.is_power_of_two()
+        && (4_096..=segment_bytes).contains(&page_bytes);
+    Ok(fits.then_some((segment_bytes, page_bytes)))
+}
+
 struct Page {
     start: u64,
     flags: u16,

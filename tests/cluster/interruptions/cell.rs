@@ -180,15 +180,15 @@ fn supervise<T>(cluster: &Cluster, what: &str, mut check: impl FnMut() -> Result
     reached.unwrap()
 }
 
-fn request_halt(cluster: &Cluster, node: &Node, step: &str) {
+pub(super) fn request_halt(cluster: &Cluster, node: &Node, step: &str) {
     cluster.sandbox().write(&node.dir().join("halt"), step).unwrap();
 }
 
-fn remove(node: &Node, file: &str) {
+pub(super) fn remove(node: &Node, file: &str) {
     pgfo_system::os::if_there(fs::remove_file(node.dir().join(file))).unwrap();
 }
 
-fn compile_disk() -> tempfile::TempPath {
+pub(super) fn compile_disk() -> tempfile::TempPath {
     let library = tempfile::Builder::new().prefix("pgfo-disk-").tempfile().unwrap().into_temp_path();
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/interruptions/disk.c");
     assert!(

@@ -5,6 +5,7 @@
 
 mod cell;
 mod operations;
+mod sources;
 
 use cell::{Fault, Row, Work};
 use operations::Operation;

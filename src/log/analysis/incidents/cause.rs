@@ -412,6 +412,9 @@ impl<'a> Case<'a> {
             self.own().next().is_some() && switchover_ordered(self.logs, self.incident).is_none();
         let by = match is_restart(self.logs, self.incident) {
             true => " by `pgfo restart`",
+            false if super::planned::pause(self.logs, self.incident).is_some_and(|it| it.is_hold) => {
+                " by pgfo, for the cluster to take other data"
+            }
             false if is_foreign => " by a command outside pgfo",
             false => "",
         };

@@ -159,7 +159,11 @@ impl Page {
                             | What::WalDamaged
                     )
             }),
-            why_not: why_not(logs, incident, &settings, write_outage.as_ref()),
+            why_not: if incident.winner.is_none() && pause(logs, incident).is_some_and(|it| it.is_hold) {
+                vec!["no member is promoted before `pgfo release`".to_owned()]
+            } else {
+                why_not(logs, incident, &settings, write_outage.as_ref())
+            },
             candidates: candidates(logs, incident, &settings),
             votes: view.lines(|_, k| {
                 matches!(k.action.what, What::Voted { .. } | What::Refused { .. } | What::FreezeRefused)

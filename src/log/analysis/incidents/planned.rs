@@ -22,6 +22,9 @@ pub struct Pause {
     /// The end of the pause, in nanoseconds since the first sign of failure; `None` if it did not end within these logs.
     pub ended_ns: Option<i64>,
     pub words: String,
+    /// Whether `pgfo restore` or `pgfo follow` has stopped the primary in this pause.
+    #[serde(skip)]
+    pub is_hold: bool,
 }
 
 pub(super) fn pause(logs: &[Gathered], incident: &Incident) -> Option<Pause> {
@@ -37,13 +40,16 @@ pub(super) fn pause(logs: &[Gathered], incident: &Incident) -> Option<Pause> {
     let end = match (ended_ns, incident.winner) {
         (Some(after), _) => format!("the pause ended {} after the first sign of failure", span(after)),
         (None, Some(_)) => "the pause ended with the election".to_owned(),
+        (None, None) if held.is_hold() => {
+            "the cluster is still held at the end of these logs; `pgfo status` shows how to go on".to_owned()
+        }
         (None, None) => {
             "the pause is still in effect at the end of these logs; end it with `pgfo resume`".to_owned()
         }
     };
     let words =
         format!("the cluster was paused {}, so there was no automatic failover; {end}", planned(&held));
-    Some(Pause { by: held.by.clone(), reason: held.why.clone(), ended_ns, words })
+    Some(Pause { by: held.by.clone(), reason: held.why.clone(), ended_ns, words, is_hold: held.is_hold() })
 }
 
 /// Returns whether the primary's PostgreSQL was stopped by `pgfo restart`.

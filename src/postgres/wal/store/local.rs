@@ -10,7 +10,7 @@ use crate::format::wal::{
     LONG_HEADER_BYTES, PageHeader, RECORD_BYTES_MAX, RECORD_HEADER_BYTES, SHORT_HEADER_BYTES, number,
 };
 use crate::format::wal_files::{segment_name, segment_start};
-use crate::wal::end::{last_whole_record, wal_sizes};
+use crate::wal::end::{last_whole_record, sizes_in_header, wal_sizes};
 use crate::wal::timelines::read_history;
 use pgfo_events::{Lineage, Lsn, SystemId, Term, Timeline};
 use pgfo_system::os::if_there;
@@ -59,7 +59,29 @@ pub struct LocalWal {
 
 impl LocalWal {
     pub fn open(data_dir: &Path, system_id: SystemId, timeline: Timeline) -> io::Result<Self> {
-        let sizes = wal_sizes(&data_dir.join("pg_wal"))?;
+        Self::with_sizes(data_dir, system_id, timeline, wal_sizes(&data_dir.join("pg_wal"))?)
+    }
+
+    /// Opens the WAL in order to verify an archived segment. A restored backup has no segment yet, so the header of that one gives the sizes.
+    pub(crate) fn open_to_verify(
+        data_dir: &Path,
+        system_id: SystemId,
+        timeline: Timeline,
+        segment: &Path,
+    ) -> io::Result<Self> {
+        let sizes = match wal_sizes(&data_dir.join("pg_wal"))? {
+            None => sizes_in_header(segment)?,
+            known => known,
+        };
+        Self::with_sizes(data_dir, system_id, timeline, sizes)
+    }
+
+    fn with_sizes(
+        data_dir: &Path,
+        system_id: SystemId,
+        timeline: Timeline,
+        sizes: Option<(u64, u64)>,
+    ) -> io::Result<Self> {
         let (segment_bytes, page_bytes) =
             sizes.ok_or_else(|| io::Error::other("pg_wal contains no WAL segment"))?;
         // PostgreSQL also takes a timeline without a history file to have no ancestors.
