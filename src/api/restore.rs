@@ -207,3 +207,20 @@ impl Call for CheckSourceEnd {
     const ACCESS: Access = Access::DataMembers;
     type Reply = Option<String>;
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_format_of_an_order_is_read_and_written_unchanged() {
+        let stored = serde_json::json!({
+            "pgfo_restore": 1, "id": 7, "attempt": 8, "purpose": "copy", "goal": "take", "member": "node1", "term": 3, "former_system": "70",
+            "former_end": { "system_id": 70, "timeline": 2, "lsn": 4096 },
+            "source": { "conninfo": null, "backup": { "pgbackrest": ["pgbackrest"] }, "restore_command": null, "target": "gap", "timeline": "2" }
+        });
+        let order: Order = serde_json::from_value(stored.clone()).unwrap();
+        assert!(order.is_taken_by("node1") && !order.is_taken_by("node2") && order.goal == Goal::Take);
+        assert_eq!(serde_json::to_value(order).unwrap(), stored);
+    }
+}

@@ -125,7 +125,7 @@ fn a_restore_is_checked_repeated_given_up_and_released() {
     for command in ["resume", "adopt node2 --accept-data-loss", "pause --for 1m"] {
         assert!(expect(two, command, 5).contains("holds the cluster"));
     }
-    assert!(expect(one, "postgres start", 70).contains("holds this member"));
+    assert!(expect(one, "postgres start", 2).contains("holds this member"));
     assert!(expect(two, "release --yes", 5).contains("run this command on node1"));
     assert!(expect(two, "status", 2).contains("`pgfo restore` holds the cluster"));
 
@@ -178,6 +178,7 @@ fn a_cluster_without_data_is_restored_and_an_absent_member_follows_later() {
     fs::remove_file(data.join("global/pg_control")).unwrap();
     one.kill_node().unwrap();
     one.start_daemon().unwrap();
+    eventually(&cluster, "the daemon to hear the witness", || status_has(one, "\"running\""));
 
     assert!(
         run(one, &["restore", "--command", &backups.command(), "--yes"], 0).contains("node2 is unreachable")

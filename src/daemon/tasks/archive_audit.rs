@@ -86,10 +86,9 @@ impl Audit {
             let what = format!(
                 "the WAL archive has timeline {later}, for example from a drill, so a restore would follow it and lack the primary's commits"
             );
-            let remedy = format!(
-                "if another location has taken over, settle that first with `pgfo location`; then move all files of timeline {later} \
-                 ({later:08X}*) and of later timelines out of the archive"
-            );
+            // Nothing here proves which cluster has written that timeline.
+            let remedy = "if another location has taken over, settle that with `pgfo location`, which names its timeline; if this cluster is a \
+                 copy, the timeline is the original's: remove restore_command and archive_command here";
             return Some(Finding::new(Check::ArchiveGap, what, remedy));
         }
         let what = "pgfo cannot read the WAL archive, and so does not know whether a restore would reach the present";

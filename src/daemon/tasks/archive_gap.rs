@@ -3,7 +3,7 @@
 //! regularly. None of this is part of the promotion.
 
 use super::archive_audit::Audit;
-use super::archive_watch::{ArchiveWatch, Archiving, is_covered, progress, rows};
+use super::archive_watch::{ArchiveWatch, Archiving, is_covered, newest_backup, progress, rows};
 use super::history::copy_if;
 use super::runner::{Context, Task};
 use pgfo_core::MemberView;
@@ -185,6 +185,7 @@ impl ArchiveWatch {
                 run.gap.archived_before.map(|own| theirs.archived_before.map_or(own, |it| it.min(own)));
             run.gap.inherited = [&theirs.missing[..], &theirs.inherited[..]].concat();
             run.gap.verified_before = theirs.verified_before;
+            run.gap.skip_before_backup(&newest_backup(link).await?, segment_bytes);
             run.gap.dismissed = run.gap.dismissed.take().max(theirs.dismissed.clone());
         }
         let has_advanced = run.gap.archived_before != before.archived_before;

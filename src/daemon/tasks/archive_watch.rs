@@ -107,17 +107,22 @@ impl ArchiveWatch {
     }
 }
 
-/// Returns whether the primary has completed a base backup that begins after `segment`. PostgreSQL keeps the history file of
-/// its newest backup in `pg_wal`. A backup of a standby leaves no such file, and the copy for a member is no backup.
+/// Returns whether the primary has completed a base backup that begins after `segment`.
 pub(super) async fn is_covered(context: &Context, view: &MemberView, segment: &str) -> anyhow::Result<bool> {
     let primary = view.leading_peer().map(|winner| winner.primary);
     let Some(primary) = primary.or(view.is_writable().then(|| view.me())) else { return Ok(false) };
+    Ok(newest_backup(&context.connect(primary).await?).await?.as_str() > segment)
+}
+
+/// Returns the first segment of the newest base backup that a primary has completed, or an empty name. PostgreSQL keeps its history file
+/// in `pg_wal`. A backup of a standby leaves no such file, and the copy for a member is no backup.
+pub(super) async fn newest_backup(primary: &Link) -> anyhow::Result<String> {
     let sql = format!(
         "SELECT max(left(name, 24) COLLATE \"C\") FROM pg_ls_archive_statusdir() \
          WHERE CASE WHEN name ~ '^[0-9A-F]{{24}}[.][0-9A-F]{{8}}[.]backup[.]done$' \
          THEN position(E'\\nLABEL: {COPY_LABEL}\\n'::bytea IN pg_read_binary_file('pg_wal/' || left(name, 40), 0, 8192, true)) = 0 END"
     );
-    Ok(rows(&context.connect(primary).await?, &sql).await?.concat().concat().as_str() > segment)
+    Ok(rows(primary, &sql).await?.concat().concat())
 }
 
 /// Returns the position before which a primary has archived all WAL, unless it does not archive.

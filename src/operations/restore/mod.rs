@@ -53,7 +53,10 @@ fn with_members(
     status(caller.config)?;
     claim::hold(caller.config, operation, caller.consent.dry_run, |claim| {
         let config = caller.config;
-        work(&mut Members::inspect(caller, claim)?, status(config)?)
+        let (mut members, mut status) = (Members::inspect(caller, claim)?, status(config)?);
+        // The last answer of a primary counts for a moment after it was stopped.
+        status.primary.take_if(|_| status.pause.as_ref().is_some_and(|it| it.holds));
+        work(&mut members, status)
     })
 }
 
@@ -183,7 +186,7 @@ fn plan(members: &Members<'_, '_>, status: &StatusReport, order: &Order) -> Plan
 fn hold(members: &mut Members<'_, '_>, before: &StatusReport, order: &Order) -> Result<u64, Refusal> {
     let config = members.config;
     let is_held = members.current().is_some_and(|it| it.term == before.term);
-    if before.primary.is_some() || !is_held && before.pause.is_some() {
+    if before.primary.is_some() || !is_held && before.pause.as_ref().is_some_and(|it| !it.holds) {
         let reason = format!("the cluster takes {}", describe(order));
         match pause::begin(config, PauseRequest::HOLD, &reason, AGREED_WITHIN) {
             Err(why) if before.primary.is_some() => return Err(why),

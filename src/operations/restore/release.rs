@@ -62,7 +62,7 @@ pub fn release(caller: Caller<'_>, options: Release) -> Result<(), Refusal> {
             let is_due = plan.confirm((members.consent.dry_run, true), members.dialog)?;
             return if is_due { finish(members, &order) } else { Ok(()) };
         }
-        if before.term > order.term || before.primary.is_some() && before.pause.is_none() {
+        if before.term > order.term || before.primary.is_some() {
             return Err(Refusal::refused(format!(
                 "the former data has been in service again, and may have new commits: run `{command}` again, or `{command} --abort`"
             )));

@@ -92,6 +92,16 @@ impl Archive {
         }
     }
 
+    /// Returns whether the archived file is a shortened copy of the one at `path` in the data directory. That proves who has written it.
+    pub(crate) async fn has_part_of(&self, name: &str, path: &str) -> bool {
+        let Some(command) = self.read_command() else { return false };
+        let Ok(fetched) = fetch(&self.data_dir, &command, name).await else { return false };
+        let Some(fetched) = fetched else { return true };
+        let (archived, own) =
+            (tokio::fs::read(&fetched.path).await, tokio::fs::read(self.data_dir.join(path)).await);
+        matches!((archived, own), (Ok(archived), Ok(own)) if archived.len() < own.len() && own.starts_with(&archived))
+    }
+
     /// Verifies that the file at `path` has what a restore needs from the file `name`.
     pub(crate) async fn examine(&self, name: &str, path: PathBuf) -> Result<Found, String> {
         let (this, file) = (self.clone(), name.to_owned());

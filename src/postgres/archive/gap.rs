@@ -116,6 +116,13 @@ impl ArchiveGap {
         ready.unwrap_or(Lsn(written.0 - written.0 % segment_bytes))
     }
 
+    /// Leaves out the WAL before a completed base backup, which begins in `segment`. That WAL was archived, and may have expired since.
+    pub fn skip_before_backup(&mut self, segment: &str, segment_bytes: u64) {
+        let start = segment_start(segment, segment_bytes);
+        self.archived_before = self.archived_before.and(self.archived_before.max(start));
+        self.verified_before = self.verified_before.and(self.verified_before.max(start));
+    }
+
     /// After the promotion to `timeline`, lists the complete segments before the fork and the history files that were not known to be
     /// archived.
     pub fn open(&mut self, data_dir: &Path, timeline: Timeline, segment_bytes: u64) {
@@ -230,7 +237,7 @@ impl ArchiveGap {
              there ({why})",
             gap.missing.len()
         );
-        let remedy = "pgfo keeps trying, so repair archive_command, or move an empty or damaged file out of the archive; if the \
+        let remedy = "pgfo keeps trying, so repair archive_command if it fails; if the \
              files are gone, take a new base backup, or run `pgfo acknowledge --archive`";
         Some(Finding::new(Check::ArchiveGap, what, remedy))
     }
@@ -264,9 +271,13 @@ async fn attempt(archive: &Archive, name: &str) -> Result<(), Failed> {
     let copy = archive.prove_intact(name, &path).await.map_err(failed)?;
     let copy = match (found, copy) {
         // The operator's command might overwrite the file, which can be the only copy of another history.
-        (Found::Damaged, Ok(_)) => {
-            Err(format!("{name} is damaged in the archive, and this member has an intact copy"))
+        (Found::Damaged, Ok(_)) if archive.has_part_of(name, &path).await => {
+            Err(format!("{name} is damaged in the archive, which has only a part of this member's copy: move it out of the archive"))
         }
+        (Found::Damaged, Ok(_)) => Err(format!(
+            "{name} is damaged in the archive, or another cluster has written it: pgfo archives this member's copy once the name is free, \
+             but a copy of a cluster must not use the original's archive"
+        )),
         (Found::Damaged, _) => {
             Err(format!("{name} is damaged in the archive, and this member has no intact copy"))
         }

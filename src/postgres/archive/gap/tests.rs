@@ -63,6 +63,15 @@ fn a_gap_has_the_history_files_after_the_last_archived_segment() {
     assert_eq!(missing(7), ["00000003.history"]);
 }
 
+#[test]
+fn the_wal_before_a_backup_may_have_expired() {
+    let mut gap = ArchiveGap { verified_before: Some(Lsn(SIZE)), ..ArchiveGap::default() };
+    gap.skip_before_backup("", SIZE);
+    assert_eq!(gap.verified_before, Some(Lsn(SIZE)));
+    gap.skip_before_backup("000000020000000000000006", SIZE);
+    assert_eq!((gap.verified_before, gap.archived_before), (Some(Lsn(6 * SIZE)), None));
+}
+
 #[tokio::test]
 async fn an_incomplete_file_is_reported_and_replaced_only_after_the_operator_has_removed_it() {
     let (name, whole) = (SEGMENTS[0], segment(SEGMENTS[0], SYSTEM));
@@ -87,6 +96,8 @@ async fn an_incomplete_file_is_reported_and_replaced_only_after_the_operator_has
                 gap.failure.as_ref().is_some_and(|why| why.contains("is damaged in the archive")),
                 "{gap:?}"
             );
+            let is_own = bytes.len() < whole.len();
+            assert_eq!(gap.failure.as_ref().unwrap().contains("move it out"), is_own, "{gap:?}");
             assert!(fs::read(&file).unwrap() == *bytes);
             fs::remove_file(&file).unwrap();
             gap.fill(&archive).await;
