@@ -170,7 +170,7 @@ const HARD_FORMS: [HardForm; 7] = [
     ("an early return with its reason instead of `.filter(|_| condition)`", 552, |line| {
         line.contains(".filter(|_|")
     }),
-    ("`if` and `else` instead of a `match` on a Boolean", 215, |line| line.starts_with("true =>")),
+    ("`if` and `else` instead of a `match` on a Boolean", 214, |line| line.starts_with("true =>")),
     ("an enum or a `Refusal` instead of a `String` as an error", 290, |line| {
         line.split_once("Result<").is_some_and(|(_, types)| types.contains(", String>"))
     }),

@@ -2,7 +2,6 @@
 //! neither the core nor a command that recovers a cluster waits for one.
 
 use super::call::{Access, Call};
-use super::restore::Purpose;
 use super::words::words;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -35,6 +34,25 @@ pub enum Operation {
     Restore(Purpose),
     AbortRestore(Purpose),
     Release,
+}
+
+words! {
+    /// Why the cluster takes other data.
+    Purpose {
+        /// The data is an earlier state of this cluster.
+        Restore = "restore",
+        /// The data is a backup of another cluster.
+        Copy = "copy",
+        /// The data keeps coming from a primary that pgfo does not manage.
+        Follow = "follow",
+    }
+}
+
+impl Purpose {
+    /// Returns the command that begins the operation.
+    pub const fn command(self) -> &'static str {
+        if matches!(self, Self::Follow) { "pgfo follow" } else { "pgfo restore" }
+    }
 }
 
 words! {

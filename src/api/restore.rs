@@ -2,24 +2,13 @@
 //! a source, serves no writer meanwhile, and becomes writable when the operator releases it.
 
 use super::call::{Access, Call};
+pub use super::operation::Purpose;
 use super::upgrade::Checkpoint;
 use super::words::words;
 use pgfo_events::Lsn;
 use pgfo_events::rejoin::Loss;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
-
-words! {
-    /// Why the cluster takes other data.
-    Purpose {
-        /// The data is an earlier state of this cluster.
-        Restore = "restore",
-        /// The data is a backup of another cluster.
-        Copy = "copy",
-        /// The data keeps coming from a primary that pgfo does not manage.
-        Follow = "follow",
-    }
-}
 
 words! {
     /// The state that a member has to reach.
@@ -34,13 +23,6 @@ words! {
         Settle = "settle",
         /// The former data runs again.
         Return = "return",
-    }
-}
-
-impl Purpose {
-    /// Returns the command that begins the operation.
-    pub const fn command(self) -> &'static str {
-        if matches!(self, Self::Follow) { "pgfo follow" } else { "pgfo restore" }
     }
 }
 
@@ -86,8 +68,6 @@ pub struct Order {
     pub member: String,
     /// The term of the last primary before the operation.
     pub term: u64,
-    /// The system identifier of the former data.
-    pub former_system: Option<String>,
     /// The checkpoint with which the former primary has stopped, if that is known.
     pub former_end: Option<Checkpoint>,
     pub source: Source,
@@ -154,6 +134,8 @@ pub struct Standing {
     pub order: Option<Order>,
     pub work: Option<Work>,
     pub following: Option<Following>,
+    /// Whether the cluster's history has been replaced since the order.
+    pub is_adopted: bool,
 }
 
 /// Replaces a member's order, or ends its part in the operation.
@@ -190,6 +172,8 @@ pub struct PrepareRestore {
 pub struct Prepared {
     /// The member's own `restore_command`. Only the member itself gets it.
     pub restore_command: Option<String>,
+    /// Whether the member writes to a WAL archive, or reads from one.
+    pub has_archive: bool,
 }
 
 impl Call for PrepareRestore {
@@ -215,7 +199,7 @@ mod tests {
     #[test]
     fn the_first_format_of_an_order_is_read_and_written_unchanged() {
         let stored = serde_json::json!({
-            "pgfo_restore": 1, "id": 7, "attempt": 8, "purpose": "copy", "goal": "take", "member": "node1", "term": 3, "former_system": "70",
+            "pgfo_restore": 1, "id": 7, "attempt": 8, "purpose": "copy", "goal": "take", "member": "node1", "term": 3,
             "former_end": { "system_id": 70, "timeline": 2, "lsn": 4096 },
             "source": { "conninfo": null, "backup": { "pgbackrest": ["pgbackrest"] }, "restore_command": null, "target": "gap", "timeline": "2" }
         });

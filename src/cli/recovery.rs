@@ -103,8 +103,9 @@ impl<'a> Recovery<'a> {
 
     /// Returns the history file of the timeline that the recovery has created.
     pub(crate) fn history(&self) -> anyhow::Result<PathBuf> {
-        let histories =
-            wal_files(self.data)?.into_iter().filter(|it| it.extension().is_some_and(|end| end == "history"));
+        let histories = wal_files(self.data)?
+            .into_iter()
+            .filter(|file| file.extension().is_some_and(|end| end == "history"));
         histories.max().context("the recovery has created no timeline")
     }
 

@@ -97,6 +97,7 @@ fn a_cluster_follows_through_a_failover_on_each_side_and_is_released_without_a_l
             .map(|name| fs::read_to_string(data.join(name)).unwrap())
             .concat();
         assert!(!files.contains("replicator") && !files.contains("pgfo_follow"), "{files}");
+        assert!(!fs::read_to_string(node.dir().join("postgres.log")).unwrap().contains("TOPSECRET"));
         assert_eq!(node.query_one(SLOTS).unwrap(), "0");
     }
     assert_eq!(fail_over(&cluster, two).query_one(NOTES).unwrap(), "a b c d e f");
@@ -141,9 +142,26 @@ fn a_standby_is_followed_and_what_stops_that_is_reported_with_a_remedy() {
     expect(one, "follow --rebuild --yes", 0);
     await_notes(&cluster, "a b c");
 
+    // The source's directory exists on this host too.
+    let space = crate::histories::archive();
+    let place = space.path().join("space");
+    crate::histories::shell(&source, &format!("mkdir {}", place.display()));
+    standby.stop_postgres(StopMode::Fast).unwrap();
+    run(one, &["follow", &conninfo(&[primary]), "--rebuild", "--yes"], 0);
+    primary.query(&format!("CREATE TABLESPACE space LOCATION '{}'", place.display())).unwrap();
+    primary.query("ALTER TABLE notes SET TABLESPACE space").unwrap();
+    await_status(&cluster, one, "cannot link a tablespace");
+    assert_eq!(fs::read_dir(one.data_directory().unwrap().join("pg_tblspc")).unwrap().count(), 0);
+    expect(one, "follow --rebuild --yes", 0);
+    await_notes(&cluster, "a b c");
+    let location = "SELECT pg_tablespace_location(oid) FROM pg_tablespace WHERE spcname = 'space'";
+    let locations =
+        std::collections::BTreeSet::from([one, two, primary].map(|node| node.query_one(location).unwrap()));
+    assert_eq!(locations.len(), 3);
+
     expect(two, "follow --abort --yes", 0);
     await_notes(&cluster, "former");
-    assert_eq!(standby.query_one(SLOTS).unwrap(), "0");
+    assert_eq!(primary.query_one(SLOTS).unwrap(), "0");
     cluster.wait_healthy(within(40)).unwrap();
     finish(&cluster);
 }

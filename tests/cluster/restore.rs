@@ -160,6 +160,16 @@ fn a_restore_is_checked_repeated_given_up_and_released() {
     let after = note(two, "f");
     note(two, "g");
     assert_eq!(check(&cluster, &restore(&after, "--yes", 0), NOTES), "a b c d f");
+    // A member that misses the return keeps its order, which is neither a release nor consent to another restore.
+    one.kill_daemon().unwrap();
+    expect(two, "restore --abort --yes", 0);
+    one.start_daemon().unwrap();
+    eventually(&cluster, "the advice", || status_has(one, "run `pgfo restore --abort` again"));
+    expect(one, "release --yes", 5);
+    assert!(
+        run(one, &["restore", "--command", &backups.command(), "--to", &after], 5)
+            .contains("stop PostgreSQL on")
+    );
     expect(one, "restore --abort --yes", 0);
     assert_eq!(fail_over(&cluster, two).query_one(NOTES).unwrap(), "a b c d f g");
     finish(&cluster);

@@ -381,7 +381,7 @@ fn three_clusters_share_their_hosts_and_do_not_touch_each_other() {
     hosts.run("node1", "grep -q '^primary_conninfo.*passfile=/etc/pgfo/clusters/a/pgpass' /var/lib/postgresql/15/main/postgresql.auto.conf");
 }
 
-/// Also prints the outages of docs/benchmarks.md.
+/// Also prints the outages.
 fn maintain(layout: Layout) {
     let mut shared = Shared::boot([layout; 3]);
     shared.join("node1", "a", "node3", " --witness --keep-wal", "");

@@ -100,7 +100,7 @@ fn one_host_is_the_witness_of_two_clusters_that_cannot_read_each_other() {
     );
 }
 
-/// Prints the figures of docs/benchmarks.md.
+/// Prints the measured times.
 #[test]
 #[ignore = "takes long: run `make test-long`"]
 fn twenty_witnesses_share_one_host() {

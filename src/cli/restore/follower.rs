@@ -2,7 +2,7 @@
 
 use super::worker::{NO_ARCHIVE, Step, Worker};
 use anyhow::Context as _;
-use pgfo_api::restore::InspectRestore;
+use pgfo_api::restore::{Goal, InspectRestore, Standing};
 use pgfo_events::rejoin::News;
 use pgfo_host::exit::Refusal;
 use pgfo_host::restore;
@@ -10,7 +10,7 @@ use pgfo_operations::client::call::call;
 use pgfo_operations::client::{data_members, runtime};
 use pgfo_postgres::outside::{self, SLOT_PREFIX, Upstream};
 use pgfo_postgres::rejoin::{Phase, Staging, own_setting, set_settings};
-use pgfo_postgres::{ConnInfo, Connector, Environment, Postmaster};
+use pgfo_postgres::{ConnInfo, Connector, Environment, LinkError, Postmaster, ProbeOutcome};
 use pgfo_set_up::access::addresses_of;
 use pgfo_set_up::{files, network};
 use rustix::process::Signal;
@@ -23,9 +23,23 @@ const RULE_MARK: &str = " # while pgfo follows an outside primary";
 const OF_FOLLOWING: [&str; 4] =
     ["primary_conninfo", "primary_slot_name", "wal_receiver_timeout", "wal_retrieve_retry_interval"];
 
+async fn best_server(conninfo: &str) -> anyhow::Result<Upstream> {
+    let mut servers = Upstream::all(conninfo)?;
+    let (at, _) =
+        outside::best(&outside::survey(&servers).await, None).context("no server of the source answers")?;
+    Ok(servers.swap_remove(at))
+}
+
 impl Worker<'_> {
     pub(super) fn follow(&mut self) -> Result<(), Refusal> {
-        let (mut staging, source) = (self.staging()?, &self.order.source);
+        let source = &self.order.source;
+        // The present copy may be the last one.
+        if let Some(conninfo) = &source.conninfo
+            && self.open()?.is_some_and(|present| present.id() != self.order.id)
+        {
+            runtime()?.block_on(best_server(conninfo))?;
+        }
+        let mut staging = self.staging()?;
         if staging.phase() != Phase::InPlace {
             self.stop()?;
         }
@@ -49,6 +63,7 @@ impl Worker<'_> {
             self.begin(Step::Exchange);
             staging.put_in_place(&settings)?;
         }
+        staging.allow_new_tablespaces(false)?;
         self.raise_limits(&staging)?;
         self.reached.system_id = Some(staging.system_id()?);
         self.start()?;
@@ -87,33 +102,37 @@ impl Worker<'_> {
         let leads = |name: &&str| {
             let standing =
                 call(self.config, name, &InspectRestore {}, ASKED_WITHIN).ok().and_then(Result::ok);
-            let standing =
-                standing.filter(|it| it.order.as_ref().is_some_and(|order| order.id == self.order.id));
-            standing.and_then(|it| it.following).is_some_and(|it| it.is_direct && it.streams)
+            let Some(Standing { order: Some(order), following: Some(following), .. }) = standing else {
+                return false;
+            };
+            order.id == self.order.id && following.is_direct && following.streams
         };
         let leader = data_members(self.config).into_iter().find(leads);
         let leader = leader.map(|name| restore::upstream_of(self.config, name, conninfo)).transpose()?;
-        let (servers, slot) = (
-            Upstream::all(conninfo).context("invalid source")?,
-            restore::slot_of(self.config, &self.config.node.name),
-        );
-        let upstream = runtime()?.block_on(async {
-            let upstream = match &leader {
-                Some(leader) if leader.identify().await.is_ok() => leader,
+        let slot = restore::slot_of(self.config, &self.config.node.name);
+        self.begin(Step::Fetch);
+        let (upstream, tablespaces) = runtime()?.block_on(async {
+            // The copy of a member would inherit its unwritable `pg_tblspc`, and could not link a tablespace there.
+            let (upstream, tablespaces) = match leader {
+                Some(leader) if leader.tablespaces().await.is_ok_and(|found| found.is_empty()) => {
+                    (leader, Vec::new())
+                }
                 _ => {
-                    &servers[outside::best(&outside::survey(&servers).await, None)
-                        .context("no server of the source answers")?
-                        .0]
+                    let server = best_server(conninfo).await?;
+                    let found = server
+                        .tablespaces()
+                        .await
+                        .with_context(|| format!("{} refuses a base backup", server.name))?;
+                    (server, found)
                 }
             };
             upstream
                 .create_slot(&slot)
                 .await
                 .with_context(|| format!("{} refuses the slot {slot}", upstream.name))?;
-            anyhow::Ok(upstream)
+            anyhow::Ok((upstream, tablespaces))
         })?;
         let title = format!("copying {}", upstream.name);
-        self.begin(Step::Fetch);
         let mut show = |news| {
             if let News::Progress(progress) = news {
                 self.show(&format!(
@@ -123,7 +142,9 @@ impl Worker<'_> {
                 ));
             }
         };
-        Ok(self.lock.shared_with(|| staging.fetch_from_server(upstream.conninfo(), &slot, &mut show))?)
+        Ok(self
+            .lock
+            .shared_with(|| staging.fetch_from_server(upstream.conninfo(), &slot, &tablespaces, &mut show))?)
     }
 
     /// Lets the other members stream with the role of the source's connection string, because the source's data lacks pgfo's roles.
@@ -177,6 +198,7 @@ impl Worker<'_> {
         if staging.phase() != Phase::InPlace {
             return Ok(());
         }
+        staging.remove_dropped_tablespaces()?;
         let former: Vec<_> =
             OF_FOLLOWING.map(|name| staging.former_setting(name)).into_iter().collect::<Result<_, _>>()?;
         let former = OF_FOLLOWING.into_iter().zip(former.iter().map(Option::as_deref));
@@ -200,7 +222,12 @@ impl Worker<'_> {
         let Some(conninfo) = &self.order.source.conninfo else { return Ok(()) };
         let (slot, runtime) = (restore::slot_of(self.config, &self.config.node.name), runtime()?);
         for server in Upstream::all(conninfo).context("invalid source")? {
-            if let Err(why) = runtime.block_on(server.drop_slot(&slot)) {
+            // A release expects the source to be stopped, and mentions its slots anyway.
+            let is_expected = |why: &LinkError| {
+                self.order.goal == Goal::Settle && !matches!(why.outcome, ProbeOutcome::OtherServerError(_))
+            };
+            if let Some(why) = runtime.block_on(server.drop_slot(&slot)).err().filter(|why| !is_expected(why))
+            {
                 let note = format!(
                     "if {} has the slot {slot}, drop it, because it retains WAL; pgfo could not: {why}",
                     server.name

@@ -52,6 +52,9 @@ struct BackupOptions {
     /// Returns to the former data, and ends the pause.
     #[arg(long, conflicts_with_all = ["stanza", "command", "restore_command"])]
     abort: bool,
+    /// With --abort: confirms that the former primary's host is lost, and that its PostgreSQL will not start again.
+    #[arg(long, requires = "abort")]
+    paused_primary_is_gone: bool,
 }
 
 /// Arguments of `pgfo restore`.
@@ -144,7 +147,7 @@ pub fn restore(args: &RestoreArgs, before_step: fn(&Step)) -> anyhow::Result<Exi
     }
     args.common.run(|caller| {
         if args.backup.abort {
-            return restore::abort(caller);
+            return restore::abort(caller, args.backup.paused_primary_is_gone);
         }
         let target = args.to.as_deref().map(|it| recovery::normalized(it, "--to")).transpose()?;
         let source = Source { target, timeline: args.timeline.clone(), ..args.backup.source() };
@@ -157,7 +160,7 @@ pub fn restore(args: &RestoreArgs, before_step: fn(&Step)) -> anyhow::Result<Exi
 pub fn follow(args: &FollowArgs) -> anyhow::Result<Exit> {
     args.common.run(|caller| {
         if args.backup.abort {
-            return restore::abort(caller);
+            return restore::abort(caller, args.backup.paused_primary_is_gone);
         }
         let conninfo = args.conninfo.as_deref().map(Upstream::resolve).transpose();
         let conninfo =

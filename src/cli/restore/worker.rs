@@ -231,8 +231,16 @@ impl Worker<'_> {
             local_history(&new, control.timeline()).and_then(|forks| Some(forks.last()?.1)).unwrap_or(Lsn(0));
         self.begin(Step::Count);
         self.reached.system_id = Some(control.system_id().0);
-        self.reached.restored =
-            Some(Restored { lsn, connect_by: private.connect_by(), given_up: staging.given_up()? });
+        let mut given_up = staging.given_up()?;
+        // The former primary may have had WAL that this member lacks.
+        let former_end = self.order.former_end.map(|checkpoint| Lsn(checkpoint.lsn));
+        let is_standby = self.data().join(pgfo_postgres::guard::seal::SEAL_FILE).exists();
+        if let Some(loss) = &mut given_up
+            && former_end.map_or(is_standby, |end| loss.to.parse::<Lsn>().is_ok_and(|own| own <= end))
+        {
+            loss.missing.get_or_insert_with(|| "the last WAL of the former primary".to_owned());
+        }
+        self.reached.restored = Some(Restored { lsn, connect_by: private.connect_by(), given_up });
         Ok(())
     }
 
@@ -271,7 +279,7 @@ impl Worker<'_> {
         std::fs::write(new.join(recovery::RECOVERY_SIGNAL), "")
             .context("could not create recovery.signal")?;
         self.begin(Step::Recover);
-        private.allow_new_tablespaces(false)?;
+        staging.allow_new_tablespaces(false)?;
         let log = ServerLog::from_now(private.log());
         let started = private.start(&settings);
         let show = || {
@@ -289,7 +297,7 @@ impl Worker<'_> {
             )));
         }
         private.stop()?;
-        private.remove_dropped_tablespaces()?;
+        staging.remove_dropped_tablespaces()?;
         recovery.check_end(true)?;
         self.begin(Step::Detach);
         let login = ConnInfo::parse(self.postgres.conninfo.expose(), &Environment::of_process());
@@ -302,7 +310,7 @@ impl Worker<'_> {
 
     /// Runs the source's data in the data directory, as a standby that nothing else feeds.
     fn offer(&mut self) -> Result<(), Refusal> {
-        let staging = self.open()?.filter(|it| it.id() == self.order.id && it.phase() != Phase::Fetching);
+        let staging = self.open()?.filter(|it| self.is_wanted(it) && it.phase() != Phase::Fetching);
         let mut staging = staging.context("this member does not have the data of the source")?;
         if self.order.purpose == Purpose::Follow {
             self.stop_following(&staging)?;
@@ -324,11 +332,15 @@ impl Worker<'_> {
         self.start()
     }
 
+    /// A member that follows may still have the copy that `--rebuild` was to replace.
+    fn is_wanted(&self, staging: &Staging) -> bool {
+        let follows = self.order.purpose == Purpose::Follow && staging.phase() == Phase::InPlace;
+        follows || staging.id() == self.order.id && self.order.is_taken_by(&self.config.node.name)
+    }
+
     fn settle(&mut self) -> Result<(), Refusal> {
-        let is_wanted =
-            |it: &Staging| it.id() == self.order.id && self.order.is_taken_by(&self.config.node.name);
         match self.open()? {
-            Some(staging) if staging.phase() == Phase::InPlace && is_wanted(&staging) => {
+            Some(staging) if staging.phase() == Phase::InPlace && self.is_wanted(&staging) => {
                 if self.order.purpose == Purpose::Follow {
                     self.stop_following(&staging)?;
                     self.drop_hosted_slots()?;
@@ -340,6 +352,7 @@ impl Worker<'_> {
             None => {}
         }
         self.admit_members(None)?;
+        self.drop_slot_at_source()?;
         if self.order.purpose != Purpose::Restore && self.data().exists() {
             set_settings(self.data(), &NO_ARCHIVE)?;
         }

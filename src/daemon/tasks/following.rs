@@ -133,7 +133,7 @@ impl Follower {
             if let Some((upstream, is_direct)) =
                 self.choose(config, conninfo, &local, &peers, &servers).await?
             {
-                let wanted = upstream.conninfo().to_libpq_string(&slot);
+                let wanted = restore::primary_conninfo(config, &upstream);
                 self.attach(context, &upstream, &slot, &local, wanted == local.conninfo).await;
                 self.state.is_direct = is_direct;
                 if wanted != local.conninfo {

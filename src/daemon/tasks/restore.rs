@@ -14,10 +14,11 @@ use pgfo_api::restore::{
 };
 use pgfo_config::Config;
 use pgfo_core::MemberView;
-use pgfo_events::Announcement;
 use pgfo_host::credential_files::off_thread;
 use pgfo_host::restore;
-use pgfo_postgres::rejoin::{RejoinState, Takeover, lack_of_room, own_restore_command, rejoin_state};
+use pgfo_postgres::rejoin::{
+    RejoinState, Takeover, lack_of_room, own_restore_command, own_setting, rejoin_state,
+};
 use pgfo_system::control::ControlError;
 use pgfo_system::finding::{Check, Finding};
 use std::cell::RefCell;
@@ -76,10 +77,15 @@ impl RestoreTask {
                 Ok(())
             }
         });
-        let (configured, shared) = (context.config.clone(), Rc::clone(&board));
+        let (configured, shared, view) = (context.config.clone(), Rc::clone(&board), context.view.clone());
         calls.serve(move |_, InspectRestore {}| {
             let (config, following) = (configured.borrow().clone(), shared.following.borrow().clone());
-            or_refuse(move || Ok(Standing { following, ..standing(&config)? }))
+            let replaced_in = replaced_in(&view.borrow());
+            or_refuse(move || {
+                let standing = standing(&config)?;
+                let is_adopted = standing.order.as_ref().is_some_and(|order| replaced_in > order.term);
+                Ok(Standing { following, is_adopted, ..standing })
+            })
         });
         let configured = context.config.clone();
         calls.serve(move |from, call: PrepareRestore| {
@@ -130,7 +136,11 @@ impl Task for RestoreTask {
 
     fn failed(why: &str) -> Finding {
         let what = format!("this member cannot continue to take its data from the source: {why}");
-        Finding::new(Check::Restore, what, "see the logs of pgfo and PostgreSQL on this member")
+        Finding::new(
+            Check::Restore,
+            what,
+            "see the logs on this member; if PostgreSQL cannot link a tablespace that the source has created, run `pgfo follow --rebuild`",
+        )
     }
 
     async fn round(&mut self, context: &Context) -> anyhow::Result<Vec<Finding>> {
@@ -181,14 +191,24 @@ impl Task for RestoreTask {
     }
 }
 
+/// Returns the last term in which the cluster's history was replaced, or 0.
+fn replaced_in(view: &MemberView) -> u64 {
+    view.winners
+        .history
+        .iter()
+        .filter(|winner| winner.replaces_history())
+        .map(|winner| winner.term.0)
+        .max()
+        .unwrap_or(0)
+}
+
 /// Returns the command that has ended the operation without this member, if another member serves clients again.
 fn missed_end(view: &MemberView, order: &Order) -> Option<Operation> {
-    let winners = || view.winners.history.iter().filter(|winner| winner.term.0 > order.term);
-    if winners().any(Announcement::replaces_history) {
+    if replaced_in(view) > order.term {
         return Some(Operation::Release);
     }
     let is_resumed = view.pause_known().is_none() && view.leading_peer().is_some();
-    (is_resumed || winners().next().is_some()).then_some(Operation::AbortRestore(order.purpose))
+    (is_resumed || view.announced_term().0 > order.term).then_some(Operation::AbortRestore(order.purpose))
 }
 
 fn claim(config: &Config, order: &Order, missed: Option<Operation>, step: &str) -> Claim {
@@ -204,7 +224,7 @@ fn claim(config: &Config, order: &Order, missed: Option<Operation>, step: &str) 
 fn standing(config: &Config) -> anyhow::Result<Standing> {
     let order = restore::order(config)?;
     let work = order.as_ref().map(|order| restore::work(config, order)).transpose()?.flatten();
-    Ok(Standing { order, work, following: None })
+    Ok(Standing { order, work, ..Standing::default() })
 }
 
 /// K5: only this member's own operator may give it new commands to run, unless it accepts changes.
@@ -230,7 +250,10 @@ fn prepare(config: &Config, call: &PrepareRestore, is_own: bool) -> anyhow::Resu
         );
     }
     // A configuration that was lost with the data has no command.
-    let command =
-        is_own.then(|| own_restore_command(&postgres.bin_directory, &postgres.data_directory, state_dir));
-    Ok(Prepared { restore_command: command.and_then(Result::ok).flatten() })
+    let (bin_dir, data) = (&postgres.bin_directory, &postgres.data_directory);
+    let mut restore_command = own_restore_command(bin_dir, data, state_dir).ok().flatten();
+    let has_archive = restore_command.is_some()
+        || own_setting(bin_dir, data, "archive_mode").is_ok_and(|mode| mode != "off");
+    restore_command.take_if(|_| !is_own);
+    Ok(Prepared { restore_command, has_archive })
 }

@@ -63,7 +63,17 @@ pub(super) fn complete(
     }
     for name in members.reachable() {
         let bytes = if followed.is_some() { Some(0) } else { bytes };
-        prepare(config, &name, bytes, purpose == Purpose::Follow && source.has_commands())?;
+        let prepared = prepare(config, &name, bytes, purpose == Purpose::Follow && source.has_commands())?;
+        // B3.
+        if let Some(absent) = members.absent().first()
+            && prepared.has_archive
+            && purpose != Purpose::Restore
+            && members.current().is_none()
+        {
+            return Err(Refusal::refused(format!(
+                "{absent} is unreachable, and would keep its settings for the WAL archive: start it, or remove it with `pgfo member remove`"
+            )));
+        }
     }
     members.warn_of_absent();
     Ok(source)
@@ -132,7 +142,7 @@ fn size_of_backup(
         return Err(Refusal::refused("the target is in the future: a time without a zone is in UTC"));
     }
     let seconds =
-        time.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok()).map(|it| it.as_secs());
+        time.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok()).map(|since| since.as_secs());
     let lsn = target.and_then(|it| it.parse::<Lsn>().ok());
     let precedes = |backup: &&Value| {
         let end = backup["lsn"]["stop"].as_str().and_then(|it| it.parse::<Lsn>().ok());

@@ -8,7 +8,6 @@ use crate::client::wait::{Progress, poll};
 use crate::dialog::{Consent, Dialog};
 use pgfo_api::call::CallError;
 use pgfo_api::restore::{GiveOrder, Goal, InspectRestore, Order, Purpose, Reached, Source, Standing, Work};
-use pgfo_api::status::StatusReport;
 use pgfo_config::Config;
 use pgfo_events::printable;
 use pgfo_host::exit::{Exit, Refusal};
@@ -94,8 +93,12 @@ impl<'a, 'c> Members<'a, 'c> {
         self.known.iter().filter(|(_, standing)| !is_held(standing)).map(|(name, _)| name.clone()).collect()
     }
 
+    pub(super) fn absent(&self) -> Vec<&'a str> {
+        data_members(self.config).into_iter().filter(|name| !self.known.contains_key(*name)).collect()
+    }
+
     pub(super) fn warn_of_absent(&mut self) {
-        for name in data_members(self.config).into_iter().filter(|name| !self.known.contains_key(*name)) {
+        for name in self.absent() {
             self.dialog.warn(format!(
                 "{name} is unreachable, and is left out; `pgfo status` shows what it needs when it returns"
             ));
@@ -113,18 +116,17 @@ impl<'a, 'c> Members<'a, 'c> {
     }
 
     /// Returns whether the cluster has adopted the source's data.
-    pub(super) fn is_released(&self, status: &StatusReport) -> bool {
-        let Some(order) = self.current() else { return false };
-        // A member that was away during the release still has an earlier order.
-        let has_other_data = match order.purpose {
-            Purpose::Restore => {
-                order.goal != Goal::Return
-                    && self.known.get(&order.member).is_some_and(|it| it.order.is_none())
-            }
-            Purpose::Copy | Purpose::Follow => status.system_identifier != order.former_system,
+    pub(super) fn is_released(&self) -> bool {
+        let Some(current) = self.current() else { return false };
+        let has_seen = |standing: &Standing| {
+            standing.is_adopted && standing.order.as_ref().is_some_and(|order| order.term == current.term)
         };
-        order.goal == Goal::Settle
-            || status.term > order.term && (order.goal == Goal::Offer || has_other_data)
+        current.goal == Goal::Settle || self.known.values().any(has_seen)
+    }
+
+    /// Disregards the orders that members have kept from an earlier operation, because the former data is in service again.
+    pub(super) fn forget_orders(&mut self) {
+        self.known.values_mut().for_each(|standing| *standing = Standing::default());
     }
 
     pub(super) fn reached(&self, member: &str) -> Option<Reached> {

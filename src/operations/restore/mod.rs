@@ -55,7 +55,7 @@ fn with_members(
         let config = caller.config;
         let (mut members, mut status) = (Members::inspect(caller, claim)?, status(config)?);
         // The last answer of a primary counts for a moment after it was stopped.
-        status.primary.take_if(|_| status.pause.as_ref().is_some_and(|it| it.holds));
+        status.primary.take_if(|_| status.pause.as_ref().is_some_and(|pause| pause.holds));
         work(&mut members, status)
     })
 }
@@ -71,7 +71,8 @@ pub fn take(caller: Caller<'_>, request: Request) -> Result<(), Refusal> {
         } else if members.consent.dry_run {
             return conclude(members, &order);
         }
-        let earlier_end = members.current().filter(|it| it.term == status.term).and_then(|it| it.former_end);
+        let earlier_end =
+            members.current().filter(|order| order.term == status.term).and_then(|order| order.former_end);
         let term = hold(members, &status, &order)?;
         let former_end = earlier_end.or_else(|| members.reached(status.announced.as_ref()?)?.former);
         let order = Order { term, former_end, goal: Goal::Take, ..order };
@@ -96,6 +97,12 @@ fn wanted(
     request: Request,
 ) -> Result<(Order, bool), Refusal> {
     let Request { purpose, mut source, rebuilds } = request;
+    if members.is_released() {
+        return Err(Refusal::refused("a release is unfinished: run `pgfo release` first"));
+    }
+    if status.primary.is_some() {
+        members.forget_orders();
+    }
     let (current, me) = (members.current().cloned(), members.config.node.name.clone());
     let is_follow = |purpose| purpose == Purpose::Follow;
     if let Some(current) = &current {
@@ -104,9 +111,6 @@ fn wanted(
             return Err(Refusal::refused(format!(
                 "`{command}` is in progress: end it first with `{command} --abort`"
             )));
-        }
-        if members.is_released(status) {
-            return Err(Refusal::refused("a release is unfinished: run `pgfo release` first"));
         }
         if source == Source::default() {
             source = current.source.clone();
@@ -117,6 +121,9 @@ fn wanted(
     let current = current.filter(|it| {
         it.term == status.term && !rebuilds && (it.goal != Goal::Offer || is_follow(it.purpose))
     });
+    // Any member can go first in following.
+    let current =
+        current.map(|it| if is_follow(it.purpose) { Order { member: me.clone(), ..it } } else { it });
     if let Some(current) = current.clone().filter(is_same) {
         return Ok((current, false));
     }
@@ -136,7 +143,6 @@ fn wanted(
             goal: Goal::Hold,
             member: me,
             term,
-            former_system: status.system_identifier.clone(),
             former_end: None,
             source,
         },
@@ -260,34 +266,52 @@ fn conclude(members: &mut Members<'_, '_>, order: &Order) -> Result<(), Refusal>
 }
 
 /// Returns to the former data.
-pub fn abort(caller: Caller<'_>) -> Result<(), Refusal> {
+pub fn abort(caller: Caller<'_>, is_primary_gone: bool) -> Result<(), Refusal> {
     with_members(caller, Operation::AbortRestore(Purpose::Restore), |members, status| {
-        let Some(order) = members.current().cloned() else {
+        let (order, is_paused) =
+            (members.current().cloned(), status.pause.as_ref().is_some_and(|it| it.holds));
+        if order.is_none() && !is_paused {
             members.dialog.tell("no restore is in progress: nothing to do");
             return Ok(());
-        };
-        if members.is_released(&status) {
+        }
+        if members.is_released() {
             return Err(Refusal::refused(
                 "the cluster has been released, and may have new commits: finish that with `pgfo release`",
             ));
         }
+        require_former_primary(members, &status, is_primary_gone)?;
         let (mut plan, ordered) = (Plan::default(), members.with_order());
-        plan.add(format!("Start the former data on {}, and end the pause.", listed(&ordered)), Vec::new());
+        if order.is_some() {
+            plan.add(format!("Start the former data on {}.", listed(&ordered)), Vec::new());
+        }
+        if is_paused {
+            plan.add("End the pause.", Vec::new());
+        }
         if !plan.confirm(members.answers(), members.dialog)? {
             return Ok(());
         }
-        members.pursue(&Order { goal: Goal::Return, ..order }, &ordered)?;
-        members.tell_kept(&ordered, "The data of the source");
-        // The orders stay until the pause has ended, so that a repeated command ends it.
-        let serving = status
-            .pause
-            .as_ref()
-            .is_some_and(|it| it.holds)
-            .then(|| pause::end(members.config, false, SERVING_WITHIN));
-        members.dismiss(&ordered)?;
-        if let Some(writable) = serving.transpose()?.flatten() {
+        if let Some(order) = order {
+            members.pursue(&Order { goal: Goal::Return, ..order }, &ordered)?;
+            members.tell_kept(&ordered, "The data of the source");
+            members.dismiss(&ordered)?;
+        }
+        if is_paused && let Some(writable) = pause::end(members.config, is_primary_gone, AGREED_WITHIN)? {
             members.dialog.conclude(format!("{} serves the former data again.", writable.on.primary));
         }
         Ok(())
+    })
+}
+
+/// M3: only the paused primary can end the pause, unless the operator confirms that it is gone.
+fn require_former_primary(
+    members: &Members<'_, '_>,
+    status: &StatusReport,
+    is_gone: bool,
+) -> Result<(), Refusal> {
+    let absent = status.paused.as_ref().filter(|name| !members.reachable().contains(name) && !is_gone);
+    absent.map_or(Ok(()), |name| {
+        Err(Refusal::refused(format!(
+            "the former primary {name} is unreachable: start its daemon, or add --paused-primary-is-gone if its host is lost"
+        )))
     })
 }

@@ -56,7 +56,7 @@ pub fn release(caller: Caller<'_>, options: Release) -> Result<(), Refusal> {
                 "the return to the former data is unfinished: run `{command} --abort`"
             )));
         }
-        if members.is_released(&before) {
+        if members.is_released() {
             let mut plan = Plan::default();
             plan.add(format!("Finish the release on {}.", listed(&members.with_order())), Vec::new());
             let is_due = plan.confirm((members.consent.dry_run, true), members.dialog)?;
@@ -92,18 +92,13 @@ fn prepare(
 ) -> Result<bool, Refusal> {
     let (me, command) = (&order.member, order.purpose.command());
     let has_data = members.reached(me).is_some_and(|it| it.system_id.is_some());
-    if !has_data && order.goal != Goal::Offer {
+    // A member keeps following after a new copy has failed.
+    if !has_data && order.goal != Goal::Offer && order.purpose != Purpose::Follow {
         return Err(Refusal::refused(format!(
             "{me} does not have the source's data yet: run `{command}`, which continues the work"
         )));
     }
-    if let Some(paused) =
-        status.paused.as_ref().filter(|it| !members.reachable().contains(it) && !options.is_primary_gone)
-    {
-        return Err(Refusal::refused(format!(
-            "the former primary {paused} is unreachable: start its daemon, or add --paused-primary-is-gone if its host is lost"
-        )));
-    }
+    super::require_former_primary(members, status, options.is_primary_gone)?;
     members.warn_of_absent();
     let mut lines = Vec::new();
     if order.purpose == Purpose::Follow {

@@ -22,6 +22,8 @@ use tokio::time::Instant;
 /// The timeout for one file.
 const SEGMENT_MAX: Duration = Duration::from_secs(60);
 const HISTORY_MAX: Duration = Duration::from_secs(10);
+/// The largest `wal_segment_size`.
+const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 /// The variables by which systemd talks to the postmaster itself.
 const OF_THE_UNIT: [&str; 3] = ["NOTIFY_SOCKET", "INVOCATION_ID", "JOURNAL_STREAM"];
 
@@ -97,8 +99,12 @@ impl Archive {
         let Some(command) = self.read_command() else { return false };
         let Ok(fetched) = fetch(&self.data_dir, &command, name).await else { return false };
         let Some(fetched) = fetched else { return true };
-        let (archived, own) =
-            (tokio::fs::read(&fetched.path).await, tokio::fs::read(self.data_dir.join(path)).await);
+        let (archived, own) = (fetched.path.clone(), self.data_dir.join(path));
+        let read = |file| pgfo_system::limited::read_at_most(file, SEGMENT_BYTES_MAX);
+        let Ok((archived, own)) = tokio::task::spawn_blocking(move || (read(archived), read(own))).await
+        else {
+            return false;
+        };
         matches!((archived, own), (Ok(archived), Ok(own)) if archived.len() < own.len() && own.starts_with(&archived))
     }
 

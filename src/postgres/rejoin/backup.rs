@@ -102,9 +102,7 @@ fn take_once(
         arguments.extend(wal.map(|wal| format!("--waldir={}", wal.display())));
         let source = Source::open(tools, job, primary)?;
         for (oid, location) in source.tablespaces()? {
-            let dir = create_in(&places.tablespace(&oid, Path::new(&location)))?.display().to_string();
-            let escaped = |path: &str| path.replace('=', "\\=");
-            arguments.push(format!("--tablespace-mapping={}={}", escaped(&location), escaped(&dir)));
+            arguments.push(mapping(&location, &create_in(&places.tablespace(&oid, Path::new(&location)))?));
         }
         let checkpoint = source.backup_checkpoint()?;
         drop(source);
@@ -120,6 +118,12 @@ fn take_once(
     // The directories now belong to the new data.
     copy::remove_file(&made).map_err(at("could not remove", &made))?;
     Ok(proof)
+}
+
+/// Returns the option of `pg_basebackup` that moves a tablespace.
+pub(super) fn mapping(from: &str, to: &Path) -> String {
+    let escaped = |path: &str| path.replace('=', "\\=");
+    format!("--tablespace-mapping={}={}", escaped(from), escaped(&to.display().to_string()))
 }
 
 /// Runs `pg_basebackup` with the arguments that name its directories.

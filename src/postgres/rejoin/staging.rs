@@ -199,6 +199,7 @@ impl Staging {
         }
         if self.phase() == Phase::InPlace {
             require_unused(&data)?;
+            self.allow_new_tablespaces(true)?;
             self.enter(Phase::MovingNewOut)?;
         }
         if self.phase() == Phase::MovingNewOut {
@@ -247,6 +248,7 @@ impl Staging {
 
     fn remove_new_data(&mut self) -> Result<(), RejoinError> {
         self.private().kill()?;
+        self.allow_new_tablespaces(true)?;
         for dir in self.ledger.elsewhere.iter().chain(&[self.new_data()]) {
             copy::remove(dir).map_err(at("could not remove", dir))?;
         }

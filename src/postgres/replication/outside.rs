@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 const ANSWER_MAX: Duration = Duration::from_secs(3);
+const CHECKPOINT_MAX: Duration = Duration::from_secs(1800);
 /// The beginning of the names of the slots with which members follow.
 pub const SLOT_PREFIX: &str = "pgfo_follow_";
 const DUPLICATE_OBJECT: SqlState = SqlState(*b"42710");
@@ -116,6 +117,14 @@ impl Upstream {
             Ok(found)
         })
         .await
+    }
+
+    /// Returns the OID and the location of each tablespace. The server writes a checkpoint first.
+    pub async fn tablespaces(&self) -> Result<Vec<(String, String)>, LinkError> {
+        let link = self.connector.open_replication("pgfo", Instant::now() + ANSWER_MAX).await?;
+        timeout(CHECKPOINT_MAX, link.tablespaces())
+            .await
+            .map_err(|_| LinkError::timed_out(crate::Step::Query))?
     }
 
     /// Creates a slot that retains WAL at once, and returns whether it was missing.

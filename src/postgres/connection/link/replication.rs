@@ -324,6 +324,25 @@ impl ReplicationLink {
         }
     }
 
+    /// Returns the OID and the location of each tablespace. Only the beginning of a base backup lists them, so this uses up the link.
+    pub(crate) async fn tablespaces(mut self) -> Result<Vec<(String, String)>, LinkError> {
+        let command =
+            if self.major() < Some(15) { "BASE_BACKUP FAST" } else { "BASE_BACKUP (CHECKPOINT 'fast')" };
+        self.send(Some(b'Q'), &terminated(command)).await?;
+        let mut found = Vec::new();
+        loop {
+            match self.message().await? {
+                (b'D', body) => match <[String; 3]>::try_from(cells(&body)?) {
+                    Ok([oid, location, _]) if !oid.is_empty() => found.push((oid, location)),
+                    _ => {}
+                },
+                (b'E', body) => return Err(server_error(&body)),
+                (b'H', _) => return Ok(found),
+                _ => {}
+            }
+        }
+    }
+
     fn major(&self) -> Option<u32> {
         let version = self.parameters.iter().find_map(|body| body.strip_prefix(b"server_version\0"))?;
         leading_major(&String::from_utf8_lossy(version))

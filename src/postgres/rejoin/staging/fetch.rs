@@ -2,7 +2,7 @@
 
 use super::{Phase, Staging};
 use crate::format::files::AUTO_CONF;
-use crate::rejoin::backup::{bring_with, move_wal, run_base_backup};
+use crate::rejoin::backup::{bring_with, mapping, move_wal, run_base_backup};
 use crate::rejoin::controldata::ControlData;
 use crate::rejoin::error::{RejoinError, at};
 use crate::rejoin::mounts::names_in;
@@ -12,6 +12,8 @@ use crate::{ConnInfo, StartOptions, Version, data_major, program_major, shell_qu
 use pgfo_events::rejoin::News;
 use pgfo_system::os::if_there;
 use pgfo_system::restore_command::is_pgfos;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -104,11 +106,39 @@ impl Staging {
         )))
     }
 
+    /// B2: replaying `CREATE TABLESPACE` would link to the directory of the original tablespace, which may exist on this host, and then
+    /// overwrite its files. Without permission to create the link, the recovery fails instead.
+    pub fn allow_new_tablespaces(&self, is_allowed: bool) -> Result<(), RejoinError> {
+        let links = self.place_of_new().join("pg_tblspc");
+        let mode = Permissions::from_mode(if is_allowed { 0o700 } else { 0o500 });
+        if_there(fs::set_permissions(&links, mode)).map(drop).map_err(at("could not change", &links))
+    }
+
+    /// Removes the links of the tablespaces that the recovery has dropped, which it had no permission to do.
+    pub fn remove_dropped_tablespaces(&self) -> Result<(), RejoinError> {
+        self.allow_new_tablespaces(true)?;
+        let links = self.place_of_new().join("pg_tblspc");
+        let remove = || {
+            for link in names_in(&links)?.into_iter().map(|name| links.join(name)) {
+                if link.is_symlink() && names_in(&link)?.is_empty() {
+                    fs::remove_file(link)?;
+                }
+            }
+            copy::flush_dir(&links)
+        };
+        remove().map_err(at("could not clean", &links))
+    }
+
+    fn place_of_new(&self) -> PathBuf {
+        if self.phase() == Phase::InPlace { self.room.data().to_owned() } else { self.new_data() }
+    }
+
     /// Copies a server with `pg_basebackup`. Its WAL is retained by `slot`.
     pub fn fetch_from_server(
         &mut self,
         conninfo: &ConnInfo,
         slot: &str,
+        tablespaces: &[(String, String)],
         on_news: &mut dyn FnMut(News),
     ) -> Result<(), RejoinError> {
         let places = self.begin_again()?;
@@ -116,6 +146,9 @@ impl Staging {
         options.push("--checkpoint=fast".to_owned());
         if let Some(place) = &places.wal {
             options.push(format!("--waldir={}", self.create_in(place)?.display()));
+        }
+        for (oid, location) in tablespaces {
+            options.push(mapping(location, &self.create_in(&places.tablespace(oid, Path::new(location)))?));
         }
         run_base_backup(&self.tools, (conninfo, slot), &options, Duration::ZERO, on_news)?;
         self.accept()
@@ -131,6 +164,7 @@ impl Staging {
                 "the data is of PostgreSQL {theirs}, but this cluster runs {own}: use a cluster of version {theirs}"
             )));
         }
+        self.allow_new_tablespaces(true)?;
         let slots = new.join("pg_replslot");
         let signals = ["standby.signal", "recovery.signal", "postmaster.pid", "pg_logical/pgfo.diverged"];
         signals
@@ -167,7 +201,6 @@ impl Staging {
 
     /// Returns the system identifier of the new data.
     pub fn system_id(&self) -> Result<u64, RejoinError> {
-        let dir = if self.phase() == Phase::InPlace { self.room.data().to_owned() } else { self.new_data() };
-        Ok(ControlData::read(&self.tools, &dir)?.system_id.0)
+        Ok(ControlData::read(&self.tools, &self.place_of_new())?.system_id.0)
     }
 }

@@ -8,15 +8,12 @@ use crate::rejoin::archive::setting;
 use crate::rejoin::control_edit::replace_system_id;
 use crate::rejoin::controldata::ControlData;
 use crate::rejoin::error::{RejoinError, at};
-use crate::rejoin::mounts::names_in;
 use crate::rejoin::settle::pg_ctl;
 use crate::rejoin::tools::{STALL, succeeded};
 use crate::rejoin::{copy, settings};
 use crate::{Feature, Postmaster, ServerLog, Sweep, data_major, kill_leftovers, shell_quote};
 use pgfo_events::SystemId;
 use pgfo_system::os::if_there;
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -146,30 +143,7 @@ impl Private<'_> {
         if !matches!(kill_leftovers(&new, Instant::now() + KILLED_WITHIN), Sweep::Gone { .. }) {
             return Err(RejoinError::Failed(format!("could not end the processes in {}", new.display())));
         }
-        self.allow_new_tablespaces(true)
-    }
-
-    /// B2: replaying `CREATE TABLESPACE` would link to the directory of the original tablespace, which may exist on this host, and then
-    /// overwrite its files. Without permission to create the link, the recovery fails instead.
-    pub fn allow_new_tablespaces(self, is_allowed: bool) -> Result<(), RejoinError> {
-        let links = self.0.new_data().join("pg_tblspc");
-        let mode = Permissions::from_mode(if is_allowed { 0o700 } else { 0o500 });
-        if_there(fs::set_permissions(&links, mode)).map(drop).map_err(at("could not change", &links))
-    }
-
-    /// Removes the links of the tablespaces that the recovery has dropped, which it had no permission to do.
-    pub fn remove_dropped_tablespaces(self) -> Result<(), RejoinError> {
-        self.allow_new_tablespaces(true)?;
-        let links = self.0.new_data().join("pg_tblspc");
-        let remove = || {
-            for link in names_in(&links)?.into_iter().map(|name| links.join(name)) {
-                if link.is_symlink() && names_in(&link)?.is_empty() {
-                    fs::remove_file(link)?;
-                }
-            }
-            copy::flush_dir(&links)
-        };
-        remove().map_err(at("could not clean", &links))
+        Ok(())
     }
 
     /// B3: disables the subscriptions, which would take their publishers' changes from another cluster or skip them, and makes sure that
