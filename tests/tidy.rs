@@ -178,7 +178,7 @@ const HARD_FORMS: [HardForm; 7] = [
         let target = line.split_once(") =").filter(|(_, value)| !value.starts_with(['>', '=']));
         target.is_some_and(|(target, _)| target.starts_with('(') && target.contains(", "))
     }),
-    ("a noun instead of `it` in a nested closure", 202, |line| {
+    ("a noun instead of `it` in a nested closure", 200, |line| {
         line.contains("|it|") && line.matches("(|").count() > 1
     }),
     ("a name with its subject instead of `Shared`, `State` or `Progress`", 33, |line| {

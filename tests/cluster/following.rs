@@ -12,7 +12,7 @@ const RECEIVERS: &str =
 
 /// Returns a primary and its standby without daemons. Their names are those of the members.
 pub(crate) fn source(builder: Builder) -> Cluster {
-    let builder = builder.data(2).own_system_id().small_wal_segments().slots(u16::MAX);
+    let builder = builder.data(2).small_wal_segments().slots(u16::MAX);
     let source = builder.setting("max_connections = 123").setting("wal_keep_size = 64MB").build().unwrap();
     source.node("node1").query("CREATE ROLE replicator LOGIN REPLICATION PASSWORD 'TOPSECRET'").unwrap();
     source
@@ -45,7 +45,7 @@ fn await_status(cluster: &Cluster, node: &Node, words: &str) {
 #[test]
 fn a_cluster_follows_through_a_failover_on_each_side_and_is_released_without_a_loss() {
     let cluster = healthy(pair().wal_store("").toml("[replication]\nmode = 'quorum'"));
-    let source = source(support::cluster());
+    let source = source(support::cluster().own_system_id());
     let ([one, two], [old, new]) =
         (["node1", "node2"].map(|it| cluster.node(it)), ["node1", "node2"].map(|it| source.node(it)));
     old.query("CREATE TABLE notes AS SELECT 'a' AS note").unwrap();
@@ -107,6 +107,7 @@ fn a_cluster_follows_through_a_failover_on_each_side_and_is_released_without_a_l
 #[test]
 fn a_standby_is_followed_and_what_stops_that_is_reported_with_a_remedy() {
     let cluster = healthy(pair());
+    // The source has the same system identifier, as on the way back from a move.
     let source = source(support::cluster());
     let ([one, two], [primary, standby]) =
         (["node1", "node2"].map(|it| cluster.node(it)), ["node1", "node2"].map(|it| source.node(it)));
@@ -170,7 +171,7 @@ fn a_standby_is_followed_and_what_stops_that_is_reported_with_a_remedy() {
 fn an_archive_is_followed_and_no_member_is_promoted_without_its_event_log() {
     let backups = Backups::new();
     let cluster = healthy(pair().toml("[config]\naccept_changes = true"));
-    let source = source(backups.archiving(support::cluster()));
+    let source = source(backups.archiving(support::cluster().own_system_id()));
     let (one, primary) = (cluster.node("node1"), source.node("node1"));
     backups.take(&source, primary, "");
     backups.await_archived(&source, primary);

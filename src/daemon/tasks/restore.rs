@@ -108,9 +108,8 @@ impl RestoreTask {
             Some((attempt, child)) => *attempt == order.attempt && child.try_wait()?.is_none(),
             None => false,
         };
-        // A program that a killed worker has left holds the lock too, so the lock counts only for the worker of an earlier daemon.
-        let is_inherited = has_begun && self.worker.is_none();
-        if is_own || is_inherited && off_thread(move || Ok(Takeover::is_held(&lock)?)).await? {
+        // An earlier daemon may have started the worker.
+        if is_own || has_begun && off_thread(move || Ok(Takeover::is_held(&lock)?)).await? {
             return Ok(());
         }
         let mut command = Command::new(std::env::current_exe()?);

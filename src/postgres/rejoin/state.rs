@@ -200,7 +200,11 @@ impl Lock {
 
 /// The lock of work that can be ended at any moment. The programs that the work starts hold it too.
 #[derive(Debug)]
-pub struct Takeover(Lock);
+pub struct Takeover {
+    shared: Lock,
+    /// No program inherits this lock, so it ends with the process that does the work.
+    _own: File,
+}
 
 impl Takeover {
     /// Kills the processes that hold the lock, and acquires it. The parent process only looks at the lock, and is spared.
@@ -211,11 +215,14 @@ impl Takeover {
         while file.try_lock().is_err() {
             holders(&file)?.into_iter().filter(|pid| !spared.contains(pid)).try_for_each(end)?;
         }
-        Ok(Self(Lock(file)))
+        let own = Self::open(&path.with_extension("owner"))?;
+        own.lock()?;
+        Ok(Self { shared: Lock(file), _own: own })
     }
 
+    /// Returns whether the process that has taken the lock still runs.
     pub fn is_held(path: &Path) -> io::Result<bool> {
-        let file = Self::open(path)?;
+        let file = Self::open(&path.with_extension("owner"))?;
         // A child that this process forks at this moment would keep a lock that is only closed.
         file.try_lock_shared().map_or(Ok(true), |()| file.unlock().map(|()| false))
     }
@@ -226,9 +233,9 @@ impl Takeover {
 
     /// Runs `work`, whose programs inherit the lock. It must not start a PostgreSQL that is to keep running.
     pub fn shared_with<T>(&self, work: impl FnOnce() -> Result<T, RejoinError>) -> Result<T, RejoinError> {
-        self.0.share(true)?;
+        self.shared.share(true)?;
         let done = work();
-        self.0.share(false).and(done)
+        self.shared.share(false).and(done)
     }
 }
 

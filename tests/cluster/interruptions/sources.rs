@@ -65,7 +65,11 @@ fn interrupt(cluster: &Cluster, arguments: &[&str], steps: &[(&str, Option<usize
         cluster
             .wait_until("the members to meet", within(30), || {
                 let status = on(node, &["status"]).1;
-                if status.contains("unreachable") { Err(status) } else { Ok(()) }
+                if status.contains("seen by") && !status.contains("unreachable") {
+                    Ok(())
+                } else {
+                    Err(status)
+                }
             })
             .unwrap();
     }
@@ -77,7 +81,8 @@ fn play(use_case: &str, fault: Fault) {
     let builder = pair().own_hosts().daemon_environment("PGFO_HALT", "@{dir}/halt");
     let builder = builder.daemon_environment("LD_PRELOAD", library.to_str().unwrap());
     let cluster = &support::healthy(if use_case == "restore" { backups.archiving(builder) } else { builder });
-    let outside = (use_case != "restore").then(|| source(backups.archiving(support::cluster())));
+    let outside =
+        (use_case != "restore").then(|| source(backups.archiving(support::cluster().own_system_id())));
     let origin = outside.as_ref().unwrap_or(cluster);
     let primary = origin.node("node1");
     backups.take(origin, primary, "");
