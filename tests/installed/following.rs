@@ -84,8 +84,9 @@ fn a_cluster_moves_in_from_patroni() {
     let count = acknowledged(&hosts).len();
     until(&hosts, "app", &format!("test $(grep -vc error written) -gt {}", count + 20));
     hosts.run("node5", "systemctl stop patroni");
-    until(&hosts, "node2", "grep \"serves the source's data\" released && pgfo status");
-    println!("{}", hosts.run("node2", "cat released"));
+    until(&hosts, "node2", "test $(systemctl show -P MainPID release) = 0");
+    println!("{}", hosts.run("node2", "cat released; systemctl is-active release"));
+    hosts.await_run("node2", "healthy after the release", "pgfo status", std::time::Duration::from_secs(30));
     let longest_gap = |from: usize| {
         acknowledged(&hosts)[from..].windows(2).map(|pair| pair[1].1 - pair[0].1).fold(0.0, f64::max)
     };

@@ -13,7 +13,7 @@ use pgfo_host::credential_files::off_thread;
 use pgfo_host::restore;
 use pgfo_postgres::outside::{self, SLOT_PREFIX, Upstream};
 use pgfo_postgres::rejoin::{ends_with_shutdown, set_settings};
-use pgfo_postgres::{Link, ProbeOutcome};
+use pgfo_postgres::{Link, ProbeOutcome, newer_timeline_in_wal};
 use pgfo_story::grouped;
 use pgfo_system::finding::{Check, Finding};
 use slog::{info, warn};
@@ -51,15 +51,19 @@ struct Local {
 }
 
 impl Local {
-    async fn read(link: &Link) -> anyhow::Result<Self> {
+    async fn read(link: &Link, config: &Config) -> anyhow::Result<Self> {
         let row = <[String; 9]>::try_from(rows(link, LOCAL).await?.concat()).ok();
         let [system_id, streams, timeline, received, replayed, end, paused, conninfo, restore_command] =
             row.context("PostgreSQL returned no result")?;
+        // Without a WAL receiver, only `pg_wal` shows a timeline that began after the last restartpoint.
+        let known = Timeline(timeline.parse()?);
+        let data = config.postgres.as_ref().context("a witness follows nothing")?.data_directory.clone();
+        let newer = off_thread(move || Ok(newer_timeline_in_wal(&data, known)?)).await?;
         let lsn = |text: String| text.parse::<Lsn>().ok();
         Ok(Self {
             system_id: system_id.parse::<i64>()?.cast_unsigned(),
             streams: streams == "t",
-            timeline: Timeline(timeline.parse()?),
+            timeline: newer.unwrap_or(known),
             received: lsn(received).context("PostgreSQL has replayed no WAL")?,
             replayed: lsn(replayed).context("PostgreSQL has replayed no WAL")?,
             upstream_end: lsn(end),
@@ -122,7 +126,7 @@ impl Follower {
         self.state.streams = false;
         let me = context.view.borrow().me();
         let link = context.link(me).await?;
-        let local = Local::read(&link).await?;
+        let local = Local::read(&link, config).await?;
         let mut settings = Vec::new();
         let archive = restore::followed_archive(config, order)?;
         settings.extend((local.restore_command != archive).then_some(("restore_command", archive)));
@@ -402,7 +406,7 @@ pub(super) async fn doubt_about_end(
         }));
     }
     let link = connector.context("a witness follows nothing")?.open(None, super::runner::deadline()).await?;
-    let Local { timeline, received, replayed, .. } = Local::read(&link).await?;
+    let Local { timeline, received, replayed, .. } = Local::read(&link, &config).await?;
     let me = config.node.name;
     if let Some(end) = known_end.max(Some(received)).filter(|end| *end > replayed) {
         return Ok(Some(format!("{me} has replayed the source's WAL only up to {replayed} of {end}")));
