@@ -1,10 +1,13 @@
 //! Schedules the primary's verification of the WAL archive (A1): each new segment once, and the history files regularly.
 
-use super::archive_watch::{ArchiveWatch, GRACE, Situation, VERIFIED_FOR, progress, rows, situation};
+use super::archive_watch::{
+    ArchiveWatch, GRACE, Situation, VERIFIED_FOR, newest_backup, progress, rows, situation,
+};
 use super::runner::Context;
 use pgfo_core::MemberView;
 use pgfo_events::{Lsn, Timeline};
-use pgfo_postgres::{ArchiveGap, Found, history_name};
+use pgfo_postgres::{ArchiveGap, Found, history_name, local_history};
+use pgfo_system::blocking::blocking;
 use pgfo_system::finding::{Check, Finding};
 use tokio::time::Instant;
 
@@ -61,9 +64,18 @@ impl Audit {
         let archived = progress(&link, segment_bytes).await?.map(|before| (before, Instant::now()));
         let (samples, is_cleaned) =
             (rows(&link, SAMPLES).await?.concat(), !rows(&link, IS_CLEANED).await?.is_empty());
+        let backup = newest_backup(&link).await?;
         drop(link);
         let mut gap = watch.load().await?;
         gap.verified_before = gap.verified_before.or(archived.map(|(before, _)| before));
+        gap.skip_before_backup(&backup, segment_bytes);
+        if view.announced().is_some_and(|winner| winner.replaces_history()) {
+            // A restored backup brings the position of its own time, and the WAL since then may have expired.
+            let (dir, timeline) = (archive.data_dir.clone(), archive.timeline);
+            let forks =
+                blocking(move || anyhow::Ok(local_history(&dir, timeline))).await?.unwrap_or_default();
+            gap.verified_before = gap.verified_before.max(forks.last().map(|(_, begin)| *begin));
+        }
         if are_histories_due {
             gap.audit(&archive, samples, self.rounds).await.map_err(anyhow::Error::msg)?;
             self.rounds = self.rounds.wrapping_add(1);
