@@ -50,7 +50,7 @@ impl Step {
             Self::Stop => "stopping PostgreSQL",
             Self::Fetch => "fetching the data",
             Self::Recover => "replaying the WAL archive",
-            Self::Count => "counting the commits after the target",
+            Self::Count => "comparing it with the former data",
             Self::Close => "stopping the restored instance",
             Self::Exchange => "moving the data into place",
             Self::Start => "starting PostgreSQL",

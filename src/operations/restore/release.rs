@@ -120,7 +120,7 @@ fn prepare(
         let loss = members.reached(me).and_then(|it| it.restored?.given_up);
         members.dialog.record("given_up", json!(loss));
         lines.push(loss.map_or_else(
-            || "This gives up the former data.".to_owned(),
+            || "The former data is no longer served.".to_owned(),
             |loss| format!("This gives up {}.", given_up(&loss)),
         ));
         lines.push("Subscriptions in the restored data stay disabled.".to_owned());
@@ -247,7 +247,10 @@ fn finish(members: &mut Members<'_, '_>, order: &Order) -> Result<(), Refusal> {
     // The status reports whatever takes longer.
     let _reported = await_status(config, SETTLES_WITHIN, |status| {
         let is_left = |it: &pgfo_api::status::HealthFault| {
-            matches!(it.heading(), Some(Heading::ClusterHeld | Heading::CopiesMissing))
+            matches!(
+                it.heading(),
+                Some(Heading::ClusterHeld | Heading::CopiesMissing | Heading::WalStoreFails)
+            )
         };
         if status.faults.iter().any(is_left) { Err(String::new()) } else { Ok(()) }
     });

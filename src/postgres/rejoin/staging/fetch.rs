@@ -37,9 +37,9 @@ impl Staging {
         Ok(dir)
     }
 
-    /// Creates the directory for the tablespaces that have no place on this host. It outlasts the operation, as they do.
-    fn create_for_tablespaces(&mut self) -> Result<PathBuf, RejoinError> {
-        self.create_in(&self.room.path().join("tablespaces"))
+    /// Returns the place for the tablespaces that have none on this host. It is outside the work area, whose contents the operator deletes.
+    fn spare_place(&self) -> PathBuf {
+        self.room.path().with_extension("tablespaces")
     }
 
     /// Restores a backup with pgBackRest. `words` are the program and its options.
@@ -49,7 +49,8 @@ impl Staging {
         let line = format!("{line} --pg1-path=%d --tablespace-map-all=%t");
         let places = self.begin_again()?;
         let mut mapped = line.clone();
-        for (oid, place) in &places.tablespaces {
+        let spare = self.spare_place();
+        for (oid, place) in places.tablespaces.iter().filter(|(_, place)| !place.starts_with(&spare)) {
             let map = format!("--tablespace-map={oid}={}", self.create_in(place)?.display());
             mapped.push_str(&format!(" {}", quoted(&map)));
         }
@@ -67,7 +68,7 @@ impl Staging {
     }
 
     fn run(&mut self, command: &str, places: &Places) -> Result<(), RejoinError> {
-        let (new, tablespaces) = (self.new_data(), self.create_for_tablespaces()?);
+        let (new, tablespaces) = (self.new_data(), self.create_in(&self.spare_place())?);
         bring_with(&self.tools, command, &new, &[('t', &tablespaces.display().to_string())])?;
         self.require_own_files()?;
         if let Some(place) = &places.wal {

@@ -19,6 +19,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// `pg_ctl` has no wait without a limit. The work of the instance is watched instead.
 const WAIT_MAX_S: &str = "31536000";
+/// This only names the socket. A command that loses its `-h` must not reach another instance.
+const PORT: &str = "50432";
 const KILLED_WITHIN: Duration = Duration::from_secs(30);
 const PREPARED: &str = "max_prepared_transactions";
 /// The settings of the member that would let the instance reach the cluster or its archive.
@@ -50,7 +52,7 @@ impl Private<'_> {
 
     /// Returns the command with which the owner of the data connects.
     pub fn connect_by(self) -> String {
-        format!("psql -h {} -p 5432 postgres", shell_quote(&self.0.state_dir.display().to_string()))
+        format!("psql -h {} -p {PORT} postgres", shell_quote(&self.0.state_dir.display().to_string()))
     }
 
     /// Gives the new data the member's own settings. An archiving cluster keeps the WAL for its archive, but runs no command.
@@ -71,7 +73,7 @@ impl Private<'_> {
             ("hba_file", &*rules),
             ("unix_socket_directories", &sockets),
             ("unix_socket_permissions", "0700"),
-            ("port", "5432"),
+            ("port", PORT),
             ("ssl", "off"),
             ("logging_collector", "off"),
             ("log_destination", "stderr"),
