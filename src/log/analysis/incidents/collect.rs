@@ -228,6 +228,11 @@ impl Gathering {
             ) => {
                 self.found.pauses.push(Paused { seq, planned: None });
             }
+            Event::Decided(Decision::ElectionWon { term, .. })
+                if self.view.as_ref().is_some_and(|view| view.adoption.sole_survivor) =>
+            {
+                self.found.survivor_terms.insert(*term);
+            }
             Event::Decided(Decision::RestartOrdered { .. }) => self.found.restarts.push(seq),
             Event::Decided(Decision::HeartbeatSent(h)) => {
                 if let Some(me) = me {

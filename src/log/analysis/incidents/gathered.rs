@@ -181,6 +181,8 @@ pub struct Gathered {
     pub restarts: Vec<Seq>,
     /// The terms whose primary last announced that it was switching over because clients could not reach it (G6).
     pub unreachable_terms: BTreeSet<Term>,
+    /// The terms that this member won after the operator had declared the others to be gone (O1).
+    pub survivor_terms: BTreeSet<Term>,
     /// Each member's last report of whether it can vote and be promoted, including this member's.
     pub eligibilities: BTreeMap<MemberId, ReportedEligibility>,
     /// The latest primary that this member knew at the point where its log was truncated. Earlier records are no longer in the

@@ -156,13 +156,12 @@ pub(super) fn loss(
 
 /// O2: returns whether the winner of a term has begun a new history. A sole survivor does that too, but with the cluster's own data.
 pub(super) fn has_replaced_history(logs: &[Gathered], won: Term) -> bool {
-    let decisions = || logs.iter().flat_map(|log| &log.kept).map(|k| &k.record.event);
+    let mut events = logs.iter().flat_map(|log| &log.kept).map(|k| &k.record.event);
     let replaces = |event: &Event| {
         matches!(event, Event::Decided(Decision::PrimaryAnnounced(winner) | Decision::AnnouncementAdopted(winner))
             if winner.term == won && winner.replaces_history())
     };
-    let is_survivor = |event: &Event| matches!(event, Event::Decided(Decision::OthersDeclaredGone { above, .. }) if above.0 + 1 == won.0);
-    decisions().any(replaces) && !decisions().any(is_survivor)
+    events.any(replaces) && !logs.iter().any(|log| log.survivor_terms.contains(&won))
 }
 
 /// Where a timeline began.
