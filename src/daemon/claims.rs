@@ -8,7 +8,7 @@ use pgfo_api::operation::{Claim, ClaimState, Kind, ListClaims, Operation, SetCla
 use pgfo_api::upgrade::Record;
 use pgfo_config::Config;
 use pgfo_core::MemberView;
-use pgfo_events::printable;
+use pgfo_events::{MemberId, printable};
 use pgfo_host::credential_files::off_thread;
 use pgfo_host::upgrade;
 use pgfo_system::control::ControlError;
@@ -121,13 +121,16 @@ impl Claims {
         self.publish();
     }
 
-    /// Returns the claim of a restore that holds the cluster. The order of another member counts only during a pause, because it may be
-    /// left from a restore that has ended without that member.
+    /// Returns the claim of a restore that holds the cluster. The order of another member counts only during a pause, and while that
+    /// member is reachable, because the restore may have ended without it.
     pub(crate) fn holding(&self, view: &MemberView) -> Option<Claim> {
         let is_held = |claim: &Claim| claim.state == ClaimState::Held;
         match &*self.0.of_restore.borrow() {
             Some(own) => Some(own.clone()).filter(is_held),
-            None => view.pause_known().and_then(|_| self.reported(view).find(is_held)),
+            None => view.pause_known().and_then(|_| {
+                let reachable = view.settings.others().filter(|member| view.reaches(*member));
+                self.reported_by(reachable).find(is_held)
+            }),
         }
     }
 
@@ -141,8 +144,11 @@ impl Claims {
     }
 
     fn reported(&self, view: &MemberView) -> impl Iterator<Item = Claim> {
-        let others = view.settings.others().filter(|member| !view.has_left(*member));
-        others.filter_map(|member| Some(self.0.reports.of(member).claims.get()?.to_vec())).flatten()
+        self.reported_by(view.settings.others().filter(|member| !view.has_left(*member)))
+    }
+
+    fn reported_by(&self, members: impl Iterator<Item = MemberId>) -> impl Iterator<Item = Claim> {
+        members.filter_map(|member| Some(self.0.reports.of(member).claims.get()?.to_vec())).flatten()
     }
 
     fn of_files(&self) -> Vec<Claim> {

@@ -167,7 +167,7 @@ fn a_restore_is_checked_repeated_given_up_and_released() {
     eventually(&cluster, "the advice", || status_has(one, "run `pgfo restore --abort` again"));
     expect(one, "release --yes", 5);
     assert!(
-        run(one, &["restore", "--command", &backups.command(), "--to", &after], 5)
+        run(one, &["restore", "--command", &backups.command(), "--to", &after], 2)
             .contains("stop PostgreSQL on")
     );
     expect(one, "restore --abort --yes", 0);
