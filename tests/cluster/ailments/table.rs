@@ -59,7 +59,7 @@ ailments! {
         "rm backup_label";
     truncated_last_line: Standby, PrimaryLost,
         r"printf 'geqo = on\nwork_mem =' >> postgresql.conf",
-        "grep -qx 'geqo = on' postgresql.conf; sed -i '$d' postgresql.conf; reload";
+        "grep -qx 'geqo = on' postgresql.conf; sed -i /work_mem/d postgresql.conf; reload";
     other_port_after_a_restart: Primary, Switchover, "conf port=19999", "unconf";
     empty_lock_files_on_the_primary: Stopped, PrimaryLost, "truncate -s 0 postmaster.pid", "";
     pooled_sessions: Stopped, SmartShutdown, "", "";
